@@ -47,18 +47,15 @@ func ColumnsAt(t *source.Table, indexes []int) []source.Column {
 	return columns
 }
 
-// VisitColumns is ScanFunc for a whole result without creation times. visit gets each row with its index.
-func VisitColumns(t *source.Table, columns []int, decode snapshot.Decoder, result [][][]byte, visit func(int, *source.Row)) error {
-	next := 0
+// VisitFunc is ScanFunc for a query without creation times. visit also gets the values, of which there may be more.
+func VisitFunc(t *source.Table, columns []int, decode snapshot.Decoder, visit func(*source.Row, [][]byte)) func(values [][]byte) error {
+	var current [][]byte
 	add := ScanFunc(t, columns, decode, time.Time.UTC, func(row *database.Listed) error {
-		visit(next, &row.Row)
-		next++
+		visit(&row.Row, current)
 		return nil
 	})
-	for _, values := range result {
-		if err := add(values, time.Time{}); err != nil {
-			return err
-		}
+	return func(values [][]byte) error {
+		current = values
+		return add(values, time.Time{})
 	}
-	return nil
 }

@@ -15,7 +15,7 @@ func TestListingReadsItsOwnRows(t *testing.T) {
 	since := time.Date(2026, 1, 1, 0, 0, first, 0, time.UTC)
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		for name, c := range map[string]struct{ key, id string }{
-			"serial ids": {"BIGINT AUTO_INCREMENT", "i + 1 + i DIV 1000"},
+			"serial ids": {"BIGINT UNSIGNED AUTO_INCREMENT", "i + 1 + i DIV 1000"},
 			"pooled ids": {"BIGINT", "i DIV 100 * 100 + i % 2 * 50 + i % 100 DIV 2 + 1"}, // two writers with blocks of 50
 			"UUIDs":      {"BINARY(16)", "UNHEX(SUBSTR(SHA2(i, 256), 1, 32))"},
 		} {

@@ -86,7 +86,8 @@ func ListIDs(t *testing.T, db database.TableReader, table *source.Table, limit i
 	return ids, indexed
 }
 
-// ListsSomeIDs lists 100 ids from a table with tens of thousands. The ranges nearly all have no row.
+// ListsSomeIDs lists 100 ids from a table with tens of thousands. The ranges nearly all have no row. Then it
+// lists what an idle search does.
 func ListsSomeIDs(t *testing.T, db database.TableReader, table *source.Table) {
 	t.Helper()
 	ranges := []database.KeyRange{{First: 1 << 30, Last: math.MaxInt64}}
@@ -96,6 +97,8 @@ func ListsSomeIDs(t *testing.T, db database.TableReader, table *source.Table) {
 	ids, indexed := ListIDs(t, db, table, 100, append(ranges, database.KeyRange{First: math.MinInt64, Last: 30_000})...)
 	if indexed {
 		expect.Equal(t, "listed ids", len(ids), 100)
+		ids, _ = ListIDs(t, db, table, 10_000, ranges[0], database.KeyRange{First: math.MinInt64, Last: -1})
+		expect.Equal(t, "ids outside the table's", len(ids), 0)
 	}
 	expect.Equal(t, "an index serves", indexed, table.Columns[0].Kind == source.Number)
 }

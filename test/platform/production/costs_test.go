@@ -39,7 +39,7 @@ const (
 	searchInterval      = 5 * time.Minute
 	statementsPerSearch = 12
 	rowsPerSearch       = 2 * 330 * eventsPerSecond
-	rowsBeforeStart     = 50_000 // the first two also list those
+	rowsBeforeStart     = 75_000 // the first two also list the spans of the 15 minutes before the start
 )
 
 var (
@@ -142,7 +142,7 @@ func (m meter) read() counters {
 		c.statements = count("SELECT sum(count_star) FROM performance_schema.events_statements_summary_by_user_by_event_name WHERE user = '%s'", m.user)
 		c.rowsRead = count("SELECT count_fetch FROM performance_schema.table_io_waits_summary_by_table WHERE object_schema = DATABASE() AND object_name = 'outbox'")
 		c.searches = count("SELECT coalesce(sum(count_star), 0) FROM performance_schema.events_statements_summary_by_digest " +
-			"WHERE digest_text LIKE CONCAT('%%', DATABASE(), '%%FORCE INDEX%%BETWEEN%%') AND digest_text NOT LIKE '%%CRC32%%'") // that is purging
+			"WHERE digest_text LIKE CONCAT('%%', DATABASE(), '%%FORCE INDEX%%WHERE _id_ >= %%') AND digest_text NOT LIKE '%%CRC32%%'") // that is purging
 		c.reportedSearches = c.searches
 		return c
 	}

@@ -41,13 +41,12 @@ func (r *Reader) IDIndex(ctx context.Context, query database.IDQuery) (_ databas
 		defer q.Disconnect()
 		terms := make([]string, len(ranges))
 		for i, keys := range ranges {
-			terms[i] = fmt.Sprintf("%s BETWEEN %d AND %d", id, keys.First, keys.Last)
+			// With BETWEEN and a negative bound, the servers scan the whole index of an unsigned column.
+			terms[i] = fmt.Sprintf("%s >= %d AND %[1]s <= %[3]d", id, keys.First, keys.Last)
 		}
-		values, err := readAlong(ctx, q, name, index, columns, fmt.Sprintf("%s ORDER BY %s DESC LIMIT %d", strings.Join(terms, " OR "), id, limit))
-		if err != nil {
-			return err
-		}
-		return listing.VisitColumns(query.Table, query.Columns, nil, values, func(_ int, row *source.Row) { visit(row, false) })
+		rest := fmt.Sprintf("%s ORDER BY %s DESC LIMIT %d", strings.Join(terms, " OR "), id, limit)
+		take := listing.VisitFunc(query.Table, query.Columns, nil, func(row *source.Row, _ [][]byte) { visit(row, false) })
+		return readAlong(ctx, q, name, index, columns, rest, take)
 	}
 	return database.IDIndex{List: list}, true, nil
 }

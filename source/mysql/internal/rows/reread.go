@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/go-mysql-org/go-mysql/mysql"
+
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/listing"
@@ -37,11 +39,10 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) ([]s
 	if columns == nil {
 		return nil, err
 	}
-	values, err := readAlong(ctx, q, name, index, columns, fmt.Sprintf("%s LIMIT %d", table.Outbox{ID: columns[0]}.IDIn(ids), len(ids)))
-	if err != nil {
-		return nil, err
-	}
-	return listing.Rows(t, nil, values)
+	var rows []source.Row
+	rest := fmt.Sprintf("%s LIMIT %d", table.Outbox{ID: columns[0]}.IDIn(ids), len(ids))
+	err = readAlong(ctx, q, name, index, columns, rest, listing.EachRow(t, nil, func(row *source.Row) { rows = append(rows, *row) }))
+	return rows, err
 }
 
 // indexOn returns the name of an index that begins with a column, or "".
@@ -69,22 +70,37 @@ func currentColumns(ctx context.Context, q *client.Session, name sqltext.TableNa
 	return columns, nil
 }
 
-// readAlong returns some columns of the rows that an index finds, with nil for NULL. rest is the query after WHERE.
-func readAlong(ctx context.Context, q *client.Session, name sqltext.TableName, index string, columns []binlog.ColumnDefinition, rest string) ([][][]byte, error) {
+// readAlong passes some columns of the rows that an index finds to take, with nil for NULL. rest is the query after WHERE.
+func readAlong(
+	ctx context.Context,
+	q *client.Session,
+	name sqltext.TableName,
+	index string,
+	columns []binlog.ColumnDefinition,
+	rest string,
+	take func(values [][]byte) error,
+) error {
 	// Unlike QueryRows, Query leaves the session reusable. MariaDB ignores the hint.
 	result, err := q.Query(ctx, fmt.Sprintf("SELECT /*+ SET_VAR(lock_wait_timeout = 1) */ %s FROM %s FORCE INDEX (%s) WHERE %s",
 		strings.Join(asText(columns), ", "), name, sqltext.QuoteName(index), rest))
 	if err != nil {
-		return nil, fmt.Errorf("read rows of %s: %w", name, err)
+		return fmt.Errorf("read rows of %s: %w", name, err)
 	}
-	values := make([][][]byte, result.RowNumber())
-	for i := range values {
-		values[i] = make([][]byte, len(columns))
-		for j := range columns {
-			if null, _ := result.IsNull(i, j); !null {
-				values[i][j] = []byte(result.Text(i, j))
+	values, texts := make([][]byte, len(columns)), make([][]byte, len(columns))
+	for i := range texts {
+		texts[i] = []byte{} // an empty text is not NULL
+	}
+	for i := range result.RowNumber() {
+		for j := range values {
+			values[j] = nil
+			if value := &result.Values[i][j]; value.Type != mysql.FieldValueTypeNull {
+				values[j] = append(texts[j][:0], value.AsString()...)
+				texts[j] = values[j]
 			}
 		}
+		if err := take(values); err != nil {
+			return err
+		}
 	}
-	return values, nil
+	return nil
 }

@@ -74,14 +74,16 @@ func (r *Reader) IDIndex(ctx context.Context, query database.IDQuery) (_ databas
 			firsts, lasts = append(firsts, strconv.FormatInt(keys.First, 10)), append(lasts, strconv.FormatInt(keys.Last, 10))
 		}
 		statement := fmt.Sprintf(idListSQL, table.ArrayLiteral(firsts), table.ArrayLiteral(lasts), strings.Join(selected, ", "), own.From, selected[0], limit)
-		results, err := db.PgConn().Exec(ctx, rereadSettings+idListSettings+statement).ReadAll()
-		if err != nil {
-			return client.Wrap(err, "list the ids of %s", t)
-		}
-		values := results[len(results)-1].Rows
-		return listing.VisitColumns(t, query.Columns, pgoutput.DecodeText, values, func(i int, row *source.Row) {
-			visit(row, own.Filter != "" && string(values[i][len(query.Columns)]) != "t")
+		take := listing.VisitFunc(t, query.Columns, pgoutput.DecodeText, func(row *source.Row, values [][]byte) {
+			visit(row, own.Filter != "" && string(values[len(query.Columns)]) != "t")
 		})
+		results := db.PgConn().Exec(ctx, rereadSettings+idListSettings+statement)
+		for err == nil && results.NextResult() {
+			for rows := results.ResultReader(); err == nil && rows.NextRow(); {
+				err = take(rows.Values())
+			}
+		}
+		return client.Wrap(errors.Join(err, results.Close()), "list the ids of %s", t)
 	}
 	return database.IDIndex{Filtered: own.Filter != "", List: list}, true, nil
 }
