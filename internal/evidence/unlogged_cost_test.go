@@ -2,8 +2,10 @@ package evidence_test
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
@@ -12,11 +14,12 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 )
 
-// largeTable has every id up to highest, except the multiples of unused. It stores no rows.
+// largeTable has every id up to highest, except the multiples of unused. One of those may be unlogged. It stores no rows.
 type largeTable struct {
 	fakeDatabase
-	highest, unused  int64
-	statements, rows int
+	highest, unused, unlogged int64
+	perSecond                 int64
+	statements, rows          int
 }
 
 func (l *largeTable) IDIndex(context.Context, database.IDQuery) (database.IDIndex, bool, error) {
@@ -28,7 +31,7 @@ func (l *largeTable) list(_ context.Context, ranges []database.KeyRange, limit i
 	row := source.Row{Values: make([]source.Value, 1)}
 	for _, r := range ranges {
 		for id := min(r.Last, l.highest); id >= max(r.First, 1) && limit > 0; id-- {
-			if id%l.unused != 0 {
+			if id%l.unused != 0 || id == l.unlogged {
 				row.Values[0].Data = strconv.AppendInt(row.Values[0].Data[:0], id, 10)
 				visit(&row, false)
 				l.rows++
@@ -37,6 +40,12 @@ func (l *largeTable) list(_ context.Context, ranges []database.KeyRange, limit i
 		}
 	}
 	return nil
+}
+
+func (l *largeTable) watch() *evidence.UnloggedWatch {
+	ids := (&searcher{c: l.c}).tables()
+	ids.DB = l
+	return evidence.NewUnloggedWatch(ids, l.c.recorder, func() bool { return true })
 }
 
 // publish lets the connector read the next n ids.
@@ -56,6 +65,7 @@ func (l *largeTable) publish(n int64) {
 				id.Data = strconv.AppendInt(id.Data[:0], l.highest, 10)
 			}
 		}
+		tx.CommitAt = time.Now().Add(time.Duration(l.highest/l.perSecond) * time.Second)
 		c.recorder.Count(c.t.Context(), rows, "")
 	}
 	c.position++
@@ -71,15 +81,13 @@ func TestSearchesOfADayStayWithinBudget(t *testing.T) {
 		statements, rows int
 	}{
 		"consecutive ids":        {100_000, 1 << 62, searches, 0},
-		"one id in 50 is unused": {30_000_000, 50, 3 * searches, 2*searches*newRows + 100_000},
+		"one id in 50 is unused": {30_000_000, 50, 3 * searches, 2*searches*newRows + 200_000},
 	} {
 		scenario(t, name, untimed, nil, func(t *testing.T, c *connector) {
-			table := &largeTable{fakeDatabase: fakeDatabase{c: c}, unused: tc.unused}
+			table := &largeTable{fakeDatabase: fakeDatabase{c: c}, unused: tc.unused, perSecond: 50}
 			table.publish(tc.earlier)
 			restart(c)
-			ids := (&searcher{c: c}).tables()
-			ids.DB = table
-			watch := evidence.NewUnloggedWatch(ids, c.recorder, func() bool { return true })
+			watch := table.watch()
 			for range searches {
 				table.publish(newRows)
 				require.NoError(t, "search", watch.Search(t.Context(), c.tables))
@@ -89,6 +97,24 @@ func TestSearchesOfADayStayWithinBudget(t *testing.T) {
 			expect.AtMost(t, "statements", table.statements, tc.statements+10)
 			expect.AtMost(t, "ids listed", table.rows, tc.rows)
 			expect.Equal(t, "alarm", c.recorder.Unpublished().Any(), false)
+		})
+	}
+}
+
+// The stream ends before its next search, after five minutes of many events.
+func TestNextStreamSearchesTheLastMinutes(t *testing.T) {
+	idleTenants := func(c *connector) {
+		for i := range 100 {
+			c.do(in(fmt.Sprint("tenant", i), publish("1")))
+		}
+	}
+	for name, h := range map[string]history{"one table": nil, "beside idle tenants": {idleTenants}} {
+		scenario(t, name, untimed, h, func(t *testing.T, c *connector) {
+			table := &largeTable{fakeDatabase: fakeDatabase{c: c}, unused: 100, unlogged: 2100, perSecond: 200}
+			table.publish(62_000)
+			restart(c)
+			require.NoError(t, "search", table.watch().Search(t.Context(), []*source.Table{c.table}))
+			expect.Equal(t, "alarm", c.recorder.Unpublished().Any(), true)
 		})
 	}
 }

@@ -18,9 +18,11 @@ import (
 )
 
 const (
-	// recentRows is how many rows from before a stream its first searches list, in all tables together. An instance may
-	// have stopped before it searched them.
-	recentRows = 50_000
+	// The stream before may have ended between two searches. So the first ones of a stream also list the rows of the last
+	// recentPeriod before it, up to recentRows in all tables. That bounds the cost after a snapshot or a recovery, when
+	// all rows count as recent.
+	recentPeriod = 15 * time.Minute
+	recentRows   = 500_000
 	// listerLifetime bounds how long a new index or privilege goes unnoticed.
 	listerLifetime = time.Hour
 )
@@ -46,8 +48,9 @@ type UnloggedWatch struct {
 	publishing func() bool
 	waiting    atomic.Bool
 
-	stream int // the tallyKeeper.stream to which tables applies
-	tables map[string]*watchedTable
+	stream   int         // the tallyKeeper.stream to which the next two fields apply
+	searched tally.Tally // what counts as searched when the stream begins
+	tables   map[string]*watchedTable
 
 	mu   sync.Mutex
 	kept map[string][]int64 // see Suspect
@@ -89,6 +92,7 @@ func (w *UnloggedWatch) Search(ctx context.Context, tables []*source.Table) erro
 	now, stream := w.recorder.reading()
 	if stream != w.stream || w.tables == nil {
 		w.stream, w.tables = stream, map[string]*watchedTable{}
+		w.searched = w.recorder.tally.atResume().WithoutRecent(recentPeriod, recentRows)
 	}
 	w.mu.Lock()
 	kept := w.kept
@@ -105,7 +109,7 @@ func (w *UnloggedWatch) Search(ctx context.Context, tables []*source.Table) erro
 		if slices.Contains(known, name) {
 			continue
 		}
-		err := w.searchTable(ctx, t, now, kept[name], len(tables))
+		err := w.searchTable(ctx, t, now, kept[name])
 		if errors.Is(err, errStreamEnded) {
 			return err
 		}
@@ -117,8 +121,8 @@ func (w *UnloggedWatch) Search(ctx context.Context, tables []*source.Table) erro
 	return errors.Join(errs...)
 }
 
-// searchTable searches a table's new rows, and the spans of kept. tables is the number of all tables.
-func (w *UnloggedWatch) searchTable(ctx context.Context, t *source.Table, now reading, kept []int64, tables int) (err error) {
+// searchTable searches a table's new rows, and the spans of kept.
+func (w *UnloggedWatch) searchTable(ctx context.Context, t *source.Table, now reading, kept []int64) (err error) {
 	if now, err = w.advance(now); err != nil {
 		return err
 	}
@@ -142,11 +146,10 @@ func (w *UnloggedWatch) searchTable(ctx context.Context, t *source.Table, now re
 	l := watched.lister
 
 	if watched.earlier == nil || !read.Continues(watched.earlier[1]) {
-		began, ok := w.recorder.tally.atResume().IDsOf(t, l.columns)
+		began, ok := w.searched.IDsOf(t, l.columns)
 		if !ok || !read.Continues(began) {
 			began = read
 		}
-		began = began.WithoutNewest(int64(recentRows / tables))
 		watched.earlier, watched.highest = []tally.IDs{began, began}, nil
 	}
 	if l.filtered || read.IsPartial() {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
@@ -28,19 +29,31 @@ func (s IDs) Continues(earlier IDs) bool {
 	return s.t.partial == earlier.t.partial && (began == 0 || began == s.t.firstCommit)
 }
 
-// WithoutNewest returns s without the last of its spans that have holes, up to so many rows.
-func (s IDs) WithoutNewest(rows int64) IDs {
-	shorter := s.t.clone()
-	for i, last := range slices.Backward(s.t.spans) {
-		if last.exact {
-			continue
+// WithoutRecent returns t without the spans with holes that had a commit in its last period of that length. The tables
+// that have such spans each lose their share of at most so many rows, the highest ids first.
+func (t *Tally) WithoutRecent(period time.Duration, rows int64) Tally {
+	since := t.LastCommit().Add(-period).UnixMicro()
+	isRecent := func(s span) bool { return !s.exact && s.lastCommit >= since }
+	var busy []int
+	for i, table := range t.tables {
+		if table.integerIDs && slices.ContainsFunc(table.spans, isRecent) {
+			busy = append(busy, i)
 		}
-		if rows -= last.count; rows < 0 {
-			break
-		}
-		shorter.spans = slices.Delete(shorter.spans, i, i+1)
 	}
-	return IDs{shorter}
+
+	shorter := *t
+	shorter.tables = slices.Clone(t.tables)
+	for _, i := range busy {
+		table, share := t.tables[i].clone(), rows/int64(len(busy))
+		for j, s := range slices.Backward(t.tables[i].spans) {
+			if isRecent(s) && s.count <= share {
+				share -= s.count
+				table.spans = slices.Delete(table.spans, j, j+1)
+			}
+		}
+		shorter.tables[i] = table
+	}
+	return shorter
 }
 
 // A Search finds rows that were never read among some ids of a table. Unlike a [Census], it needs no other rows, and

@@ -73,7 +73,8 @@ func TestSearchIsCertain(t *testing.T) {
 		for range 12 {
 			m.work(unlogged, deleting)
 			now := m.ids()
-			search := now.SearchSince(earlier[m.random.IntN(len(earlier))].WithoutNewest(m.random.Int64N(50)), math.MinInt64)
+			base := &Tally{tables: []*table{earlier[m.random.IntN(len(earlier))].t}}
+			search := now.SearchSince(IDs{base.WithoutRecent(time.Minute, m.random.Int64N(100)).tables[0]}, math.MinInt64)
 			m.work(unlogged, deleting)
 			listed := m.list(search.Ranges)
 			bypassed := slices.DeleteFunc(slices.Clone(listed), func(id int64) bool { return m.rows[id] })
