@@ -269,7 +269,7 @@ var keptReasons = map[purge.Reason]string{
 	purge.Reason(evidence.ReasonParked):  "in the dead-letter topic; see `outboxd parked list`",
 	purge.Reason(evidence.ReasonSkipped): "skipped, or dropped while parked",
 	purge.Reason(evidence.ReasonLeftOut): "they predate the first start, or a change of the row filter or row id; outboxd never published them, but if a poller did, --include-left-out deletes those of the first start",
-	purge.Reason(evidence.ReasonGap):     "in the table when a part of the log was passed over; run `outboxd recover` to examine them",
+	purge.Reason(evidence.ReasonGap):     "the log may lack them, or a part of it was passed over; run `outboxd recover` to examine them",
 	purge.Unverified:                     "older than the ledger, or left in doubt by a recovery or by many updates, and so possibly unpublished",
 	purge.Reason(evidence.ReasonAltered): "changed after their insert, which is all that was published",
 	purge.Missing:                        "Kafka has no record with their payloads",

@@ -541,7 +541,7 @@ func (r *Recorder) logNewLosses(before, now Unpublished) {
 	if len(now.Tables) > 0 && !slices.Equal(now.Tables, before.Tables) {
 		r.cfg.Log.Error("not ready: rows reached a table without passing through the log; they are not published, purged or marked",
 			zap.Strings("tables", now.Tables),
-			zap.Stringer("fix", fault.Join(fault.Run("To publish them, run:", "outboxd recover"), cmdline.LeaveOutCopyFix())))
+			zap.Stringer("fix", cmdline.UnloggedFix()))
 	}
 	if len(now.Children) > 0 && !slices.Equal(now.Children, before.Children) {
 		r.cfg.Log.Error("not ready: rows in a child table or foreign partition are not published",

@@ -137,7 +137,7 @@ func (r *Recorder) warnOfDoubtfulRows(unaccounted map[string]ledger.Unaccounted)
 		fault.Run("To see whether any are missing, run:", "outboxd verify"),
 		fault.Run("To publish any that Kafka lacks and resume purging, run:", "outboxd recover"))
 	for name, found := range unaccounted {
-		if !found.Rows.Empty() && !found.Certain {
+		if !found.Rows.Empty() && !found.Certain && !slices.Contains(r.Unpublished().Tables, name) {
 			r.cfg.Log.Warn("cannot tell whether the log contained all of the table's rows; those in doubt are neither purged nor marked", zap.String("table", name), zap.Stringer("fix", fix))
 		}
 	}

@@ -102,7 +102,11 @@ func (f *Fixture) WaitUnpublished(p *harness.Process, texts ...string) {
 		saved, _ := os.ReadFile(filepath.Join(f.Dir, CheckpointFile))
 		return regexp.MustCompile("rows reached the table|has rows that are not published").Match(saved)
 	})
-	out := f.StatusOnOneLine()
+	var out string
+	harness.Eventually(f.T, "the status command reports them", func() bool { // the DDL may also make the stream reconnect
+		out = f.StatusOnOneLine()
+		return strings.Contains(out, "are not being published")
+	})
 	for _, text := range texts {
 		if !strings.Contains(out, text) {
 			f.T.Errorf("the status lacks %q:\n%s", text, out)

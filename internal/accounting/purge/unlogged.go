@@ -49,5 +49,5 @@ func UnloggedError(results []*TableResult) error {
 		"rows reached "+tenant.Some(tables)+" without passing through the log, and are not published",
 		fault.Detail("They are kept. The other rows are purged as usual."),
 		fault.Risk("Do not delete those rows: they are the only copy of their events."),
-		fault.Run("To publish them, run:", "outboxd recover"), cmdline.LeaveOutCopyFix())
+		cmdline.UnloggedFix())
 }

@@ -364,7 +364,7 @@ func (s *statuses) reportUndecidedTables(r *compare.Report, since time.Time, exa
 	// not seen that row, so the table as a whole is reported as undecided.
 	for _, table := range s.audit.TablesInDoubt(s.proof, since) {
 		r.UndecidedTables++
-		const detail = "a part of the log was passed over, and the rows of its events may have been deleted"
+		const detail = "the connector may not have read all its events, and their rows may have been deleted"
 		if err := addUndecided(r, example, "table "+table, detail); err != nil {
 			return err
 		}

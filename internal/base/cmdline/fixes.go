@@ -28,6 +28,14 @@ func LeaveOutCopyFix() fault.Advice {
 		"outboxd recover --since "+since+leaveOutFlag)
 }
 
+// UnloggedFix is the advice for rows that have certainly reached a table without passing through the log. They are found
+// minutes late, so a recovery would usually refuse to publish them behind the later events of their aggregates.
+func UnloggedFix() fault.Advice {
+	return fault.Join(
+		fault.Detail("The usual causes are a MySQL session with sql_log_bin=0, and DDL that swaps or attaches a table."),
+		fault.Run("To publish them, although that can be out of order, run:", "outboxd recover --allow-reorder"), LeaveOutCopyFix())
+}
+
 // LeavesOutCopy reports whether one of the command lines is that of LeaveOutCopyFix.
 func LeavesOutCopy(commands ...string) bool {
 	return slices.ContainsFunc(commands, func(line string) bool { return strings.HasSuffix(line, leaveOutFlag) })

@@ -275,7 +275,7 @@ func bypassResult(tables []string) preflight.Result {
 	names := strings.Join(tables, ", ")
 	return preflight.WithSubject(names, preflight.Fail(checkpointCheck,
 		fmt.Sprintf("rows reached %s without passing through the log, so no instance becomes ready", names),
-		fault.Run("To publish them, run:", "outboxd recover"), cmdline.LeaveOutCopyFix()))
+		cmdline.UnloggedFix()))
 }
 
 // checkParkedSink fails if entries are parked and the sink cannot release them, which a start refuses.

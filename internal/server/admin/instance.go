@@ -162,7 +162,10 @@ func (u unpublished) summary() summary {
 		headline: "Some committed rows are not being published.",
 		details: sentences(u.cause(), "They count as missing, and are neither purged nor marked",
 			"Other rows are still published, so later events of their aggregates overtake them"),
-		todo: fault.Join(keepRows, fault.Run("To publish them, run:", "outboxd recover"), cmdline.LeaveOutCopyFix()),
+		todo: fault.Join(keepRows, cmdline.UnloggedFix()),
+	}
+	if len(u.Children)+len(u.Tenants) == 0 {
+		s.details = append(s.details, s.todo.Details...)
 	}
 	if len(u.Children) > 0 {
 		s.todo = fault.Join(keepRows, fault.Run("Follow the fix that this command prints:", "outboxd check"))
@@ -183,6 +186,6 @@ func (u unpublished) commands() []Command {
 	}
 	return []Command{
 		{"outboxd verify", "lists the missing rows"},
-		{"outboxd recover", "publishes them"},
+		{"outboxd recover --allow-reorder", "publishes them"},
 	}
 }

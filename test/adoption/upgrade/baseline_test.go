@@ -45,7 +45,7 @@ func TestSuspicionAfterUpgradeSparesEarlierRows(t *testing.T) {
 		o.commit("delivered", 1, 0)
 		c.Tail.WaitEvents(t, len(o.events)-1)
 		p.Stop(t)
-		o.purge(c.current, map[string]int{"unlogged": 1})
+		o.purgeMissing(c.current, map[string]int{"unlogged": 1})
 	})
 }
 

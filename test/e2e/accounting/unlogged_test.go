@@ -70,9 +70,9 @@ func TestUnloggedRowRaisesTheAlarm(t *testing.T) {
 		f := newUnloggedFixture(t, v.Service)
 		p := f.StartActive()
 		commitWithHoles(f, 10)
-		hide(f, insertNow(f, "outbox", "unlogged", 1))
+		hide(f, insertNow(f, "outbox", "a", 1))
 		f.WaitUnpublished(p)
-		f.Exec(insertNow(f, "outbox", "a", 1)) // publishing goes on
+		f.Exec(insertNow(f, "outbox", "a", 1)) // publishing goes on, so this overtakes it
 		f.Tail.WaitEvents(t, 11)
 		e2e.RequireText(t, f.Run(2, "check"), "without passing through the log", true)
 		expect.Equal(t, "purge reports the row", f.Purge().Unlogged, true)

@@ -136,7 +136,7 @@ func TestRowsInAnAttachedPartitionMakeItUnready(t *testing.T) {
 	f.RequireReady(p)
 
 	attach(2018, 3)
-	f.WaitUnpublished(p, "public.outbox", "run: outboxd recover")
+	f.WaitUnpublished(p, "public.outbox", "run: outboxd recover --allow-reorder")
 	f.Tail.WaitEvents(t, 4)
 	p.Stop(t)
 	p = f.Start()

@@ -29,6 +29,7 @@ func TestVerifyFindsEveryDiscrepancy(t *testing.T) {
 			harness.Exclusive(t, service)
 			f := e2e.NewFixture(t, e2e.Variant{Service: service, Store: e2e.InTopic, Shape: harness.Plain}).WithTopics()
 			f.Env["OUTBOXD_HEADERS"] = "id,eventType,aggregateType,position"
+			f.Set("OUTBOXD_FILTER_BY=retry_count", "OUTBOXD_FILTER_REGEX=.*") // so that no search finds the missing row first
 			p := f.StartActive()
 			f.Commit(600)
 			f.WaitDelivered()

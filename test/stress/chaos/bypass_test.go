@@ -116,7 +116,7 @@ func (r *run) publishBypassedRows(in *instance, s status) {
 		switch {
 		case command.Run == "outboxd check" && c.child != "":
 			r.addChildTable(c, r.command(in, "check").Stdout())
-		case command.Run == "outboxd recover" && c == r.guest:
+		case command.Run == "outboxd recover --allow-reorder" && c == r.guest:
 			r.recoverGuest(s.Sentence)
 		}
 	}
