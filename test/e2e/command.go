@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -92,7 +93,7 @@ func (f *Fixture) WaitHeld(p *harness.Process, code string) (summary string) {
 // PrintedFix returns the part of the last log line's fix that pattern matches.
 func PrintedFix(t *testing.T, p *harness.Process, pattern string) string {
 	t.Helper()
-	lines := p.Lines()
+	lines := slices.DeleteFunc(slices.Clone(p.Lines()), func(l harness.Line) bool { return l.Fields["level"] == "debug" }) // a held instance goes on logging those
 	fix := fixOf(lines[len(lines)-1].Fields)
 	found := regexp.MustCompile(pattern).FindString(fix)
 	if found == "" {

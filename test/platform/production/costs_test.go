@@ -155,7 +155,8 @@ func (m meter) read() counters {
 			c.statements++
 			if strings.Contains(text, "outboxd_range") {
 				c.searches++
-				if at, _ := time.Parse("2006-01-02 15:04:05.000 MST", line[:strings.Index(line, " [")]); time.Since(at) > reportDelay {
+				stamp, _, _ := strings.Cut(line, " [")
+				if at, _ := time.Parse("2006-01-02 15:04:05.000 MST", stamp); time.Since(at) > reportDelay {
 					c.reportedSearches++
 				}
 			}
