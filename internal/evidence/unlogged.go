@@ -172,10 +172,12 @@ type readFunc func(context.Context) (reading, error)
 // lister was made. So it validates the position, which takes a new login, and then searches from the beginning.
 func (ts *IDTables) confirm(ctx context.Context, s *idSearch, past reading, readPast readFunc) ([]int64, error) {
 	t := s.lister.table
-	if err := ts.DB.ValidatePosition(ctx, past.position); err != nil {
+	limited, cancel := context.WithTimeout(ctx, tableQueryTimeout) // a silent server must not end the searches for good
+	defer cancel()
+	if err := ts.DB.ValidatePosition(limited, past.position); err != nil {
 		return nil, err
 	}
-	covered, err := ts.DB.CoveredTables(ctx, past.position)
+	covered, err := ts.DB.CoveredTables(limited, past.position)
 	if err != nil {
 		return nil, err
 	}
