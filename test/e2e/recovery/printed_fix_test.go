@@ -31,7 +31,9 @@ func TestPrintedCommandLeavesOutTheRowsOfACopiedTable(t *testing.T) {
 		f.Exec(create)
 		f.Exec(f.PurgeInsert("copied", "production", 50, time.Now().UTC().Add(-8*time.Hour).Format(time.DateTime), 0))
 		f.Exec(swap)
-		harness.Eventually(t, "the status advises a recovery", func() bool { return slices.Contains(f.StatusCommands(), "outboxd recover") })
+		harness.Eventually(t, "the status advises a recovery", func() bool {
+			return slices.ContainsFunc(f.StatusCommands(), func(c string) bool { return strings.HasPrefix(c, "outboxd recover") })
+		})
 		printed := map[string][]string{"status": f.StatusCommands()}
 		p.Signal(syscall.SIGTERM) // a held instance exits with its fault
 		p.Wait(t)
