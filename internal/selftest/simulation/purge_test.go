@@ -3,6 +3,8 @@ package simulation
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -34,7 +36,36 @@ func (p *process) purgeConnector(c evidence.Config) purge.Connector {
 		BeginProof: purge.ProofsOf(prover),
 		Announce:   func(context.Context, time.Time) error { return nil },
 		Losses:     noLosses{},
+		FindsUnlogged: func(ctx context.Context, t *source.Table, ids []int64) bool {
+			if found, _ := prover.FindsUnlogged(ctx, p.idTables(), t, ids); found {
+				panic(fmt.Sprint("a false alarm for the rows ", ids)) // every row of the model is logged
+			}
+			return false
+		},
 	}
+}
+
+// idTables corresponds to wiring.Parts.NewIDTables.
+func (p *process) idTables() *evidence.IDTables {
+	query := func(t *source.Table) (database.IDQuery, bool) {
+		return database.IDQuery{Table: t, Columns: []int{0}}, true
+	}
+	return &evidence.IDTables{DB: p.newSource(), Counted: tallyColumns, Query: query}
+}
+
+func (s *modelSource) IDIndex(context.Context, database.IDQuery) (database.IDIndex, bool, error) {
+	list := func(ctx context.Context, ranges []database.KeyRange, _ int, visit func(*source.Row, bool)) error {
+		return s.p.call(ctx, opQuery, func() error { // the table is smaller than a page
+			for _, r := range s.db.rows {
+				id := int64(r.id)
+				if r.inTable() && slices.ContainsFunc(ranges, func(k database.KeyRange) bool { return k.First <= id && id <= k.Last }) {
+					visit(&source.Row{Values: r.values}, false)
+				}
+			}
+			return nil
+		})
+	}
+	return database.IDIndex{List: list}, true, nil
 }
 
 // noLosses is an empty loss note. The model's Kafka loses no record.
