@@ -211,28 +211,27 @@ func TestRowsThatARestartOfTheServerHidesRaiseTheAlarm(t *testing.T) {
 func TestPurgingReportsAnOldUnloggedRow(t *testing.T) {
 	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
 		f := newUnloggedFixture(t, v.Service)
-		insertOld := func(aggregate string, first, n, step int) string {
+		insert := func(aggregate string, first, n int) string { // every second id
 			rows := make([]string, n)
 			for i := range rows {
-				rows[i] = fmt.Sprintf(`(%d, '%s', '%s', 'made', '{"seq": %[1]d}', '%[4]s')`, first+i*step, f.Types[0], aggregate, e2e.PurgeOld)
+				rows[i] = fmt.Sprintf(`(%d, '%s', '%s', 'made', '{"seq": %[1]d}')`, first+2*i, f.Types[0], aggregate)
 			}
-			return "INSERT INTO outbox (id, aggregate_type, aggregate_id, event_type, payload, created_at) VALUES " + strings.Join(rows, ", ")
+			return "INSERT INTO outbox (id, aggregate_type, aggregate_id, event_type, payload) VALUES " + strings.Join(rows, ", ")
 		}
-		const rows = 60_000 // more than a new stream searches
-		p := f.StartActive()
-		f.Exec(insertOld("a", 1, rows, 2))
+		const rows = 60_000 // so many that purging keeps its count of them
+		p := f.StartActive("OUTBOXD_PURGE_AFTER=30m")
+		f.Exec(insert("a", 1, rows))
 		f.Tail.WaitEvents(t, rows)
-		p.WaitCaughtUp(t)
-		p.Stop(t)
-		hide(f, insertOld("unlogged", 2, 1, 1))
+		awaitSearches(t, p, 3)
+		hide(f, insert("unlogged", 2, 1))
+		awaitSearches(t, p, 2)
+		f.RequireReady(p)
 
-		dry := f.Purge("--dry-run")
+		dry := f.Purge("--dry-run", "--older-than", "0s")
 		expect.Equal(t, "the command reports the row", dry.Unlogged, true)
 		expect.AtLeast(t, "rows kept as unlogged", dry.Kept["unlogged"], 1)
-		p = f.StartActive()
-		harness.Never(t, "an alarm without purging", func() bool { return !e2e.IsReady(p, "/readyz") })
-		p.Stop(t)
-		requireOneCommandEndsTheAlarm(f, f.Start("OUTBOXD_PURGE_AFTER=1d"), rows+1)
+		f.Exec("UPDATE outbox SET created_at = '" + e2e.PurgeOld + "'")
+		requireOneCommandEndsTheAlarm(f, p, rows+1)
 		f.WaitRows(e2e.RowCounts{})
 	})
 }
@@ -270,13 +269,12 @@ func TestFiltersAndOtherWritersRaiseNoFalseAlarm(t *testing.T) {
 			}
 			p := f.StartActive()
 			for range 3 {
-				p.WaitLog(t, searchedMessage, len(p.Lines()))
+				awaitSearches(t, p, 1)
 				commitWithHoles(f, 40)
 				f.Exec(insertNow(f, "outbox", "other", 3))
 				f.Paste(tc.work...)
 			}
-			_, seen := p.WaitLog(t, searchedMessage, len(p.Lines()))
-			p.WaitLog(t, searchedMessage, seen)
+			awaitSearches(t, p, 2)
 			f.RequireReady(p)
 
 			if tc.searched {
@@ -287,5 +285,11 @@ func TestFiltersAndOtherWritersRaiseNoFalseAlarm(t *testing.T) {
 	}
 }
 
-// searchedMessage is logged after each search, at the level debug.
-const searchedMessage = "the search for rows that the log lacks has ended"
+// awaitSearches waits until n more searches have ended.
+func awaitSearches(t *testing.T, p *harness.Process, n int) {
+	t.Helper()
+	seen := len(p.Lines())
+	for range n {
+		_, seen = p.WaitLog(t, "the search for rows that the log lacks has ended", seen)
+	}
+}

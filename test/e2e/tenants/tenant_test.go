@@ -362,7 +362,10 @@ func TestTenantIsReplaced(t *testing.T) {
 		f.WaitLast()
 		f.WaitAll(p)
 		p.Stop(t)
-		f.Run(0, "purge", "--older-than", "0s", "--yes")
+		// The command fails if the instance has had time to become certain of the rows.
+		if purge := harness.Start(t, f.CommandWithArgs("purge", "--older-than", "0s", "--yes")); purge.Wait(t) != 0 {
+			e2e.RequireExit(t, purge, 1, "verify_differs", "swapped.outbox without passing through the log")
+		}
 		if left := f.QueryString("SELECT count(*) FROM " + f.Outbox("swapped")); left != "3" {
 			t.Errorf("%s of 3 unpublished rows remain", left)
 		}
