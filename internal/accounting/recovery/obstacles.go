@@ -29,6 +29,8 @@ type Obstacle struct {
 	Certain bool
 	// Passing means that the obstacle goes away by itself: it is the normal state of a new or upgraded connector.
 	Passing bool
+	// RowsGone means that it shows only that rows are gone, which a restore explains as well as a deletion does.
+	RowsGone bool
 }
 
 type obstacles []Obstacle
@@ -149,8 +151,7 @@ func (r *review) idReuseLosses() (found obstacles) {
 			"%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
 	}
 	if extra := g.Extra; otherHistory && extra.Count > 0 {
-		found.add(noFix, "records in Kafka have no row (%d), such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead",
-			extra.Count, extra.ID, extra.Topic)
+		found = append(found, Obstacle{RowsGone: true, Found: fmt.Sprintf("records in Kafka have no row (%d), such as %.64q in topic %q", extra.Count, extra.ID, extra.Topic)})
 	}
 	return found
 }
@@ -203,7 +204,7 @@ func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared
 		}
 		reported[deletion.Sign] = true
 
-		o := Obstacle{Advice: deletionFix}
+		o := Obstacle{Advice: deletionFix, RowsGone: true}
 		switch deletion.Sign {
 		case evidence.RecordsLackRows:
 			extra := compared.Extra
