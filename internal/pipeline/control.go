@@ -7,6 +7,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // isLogRecord reports whether publishing stopped at an unreadable log record, whose rows are unknown, as opposed to a
@@ -56,7 +57,12 @@ func (s *supervisor) execute(ctx context.Context, cmd *command) error {
 			return err
 		}
 		s.cfg.Log.Info("resumed")
+		s.status.update(func(status *Status) { status.Paused = nil })
 		s.commands.complete(cmdResume, nil)
+		if s.sink != nil { // a pause is when partitions are added, and a new sink uses them from its first event on
+			s.abandonSink(ctx)
+			return database.ErrReopen
+		}
 	}
 	return nil
 }
