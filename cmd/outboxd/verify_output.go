@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
@@ -164,6 +165,9 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 	}
 	if r.DeniedDeadLetters != "" && r.Counts[compare.Missing] > 0 {
 		fmt.Fprintf(&b, "%s cannot be read, so events parked there count as missing\n", r.DeniedDeadLetters)
+	}
+	for _, t := range r.GrownUnderTraffic {
+		b.WriteString(cmdline.GrownUnderTraffic(t) + "\n")
 	}
 	for _, t := range r.OpenTransactions {
 		fmt.Fprintf(&b, "%s ends in an open transaction: records after its start were not read\n", t)

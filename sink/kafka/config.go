@@ -89,6 +89,8 @@ type Config struct {
 	// PossibleDuplicates, if set, is called with the number of events resent when the broker may be unable to
 	// deduplicate them. It must not block.
 	PossibleDuplicates func(events int)
+
+	history *topics.History // set by Open
 }
 
 // CheckpointReader reads the checkpoint topic. The Store of package checkpoint/topic implements it.
@@ -206,6 +208,7 @@ func (c Config) topicsConfig(log *zap.Logger) topics.Config {
 		DeadLetterTopic: c.DeadLetterTopic,
 		CanPark:         canPark,
 		Limits:          c.Limits,
+		History:         c.history,
 		MaxMessageBytes: c.MaxMessageBytes,
 	}
 }

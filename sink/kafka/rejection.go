@@ -181,6 +181,7 @@ func partitionRefusal(err error) *sink.Refusal {
 // The error wraps a *sink.Refusal if the cause is a known kind of rejection.
 func (c Config) reject(cause error, m *sink.Message) error {
 	r := &sink.Refusal{Detail: cause.Error()}
+	isMissing := errors.Is(cause, topics.ErrParkEarly) || errors.Is(cause, sarama.ErrUnknownTopicOrPartition)
 	switch {
 	case errors.As(cause, new(producer.PartitionError)):
 		r = partitionRefusal(cause)
@@ -198,6 +199,12 @@ func (c Config) reject(cause error, m *sink.Message) error {
 		r.Reason = ReasonNotAuthorized
 		r.Advice = c.writeFix(m.Topic)
 		r.TopicWide = true
+	case isMissing && c.history.HasDelivered(m.Topic):
+		r.Reason = ReasonUnknownTopic
+		r.Advice = cmdline.DeletedTopic
+		r.TopicWide = true
+		r.Early = errors.Is(cause, topics.ErrParkEarly)
+		r.Detail = fmt.Sprintf("topic %q was deleted", m.Topic)
 	case errors.Is(cause, topics.ErrParkEarly): // the topic may still be created, and other topics need not wait
 		r.Reason = ReasonUnknownTopic
 		r.Advice = c.missingTopicFix(m.Topic)

@@ -47,6 +47,7 @@ type Sink struct {
 	cluster   kafkaconn.Cluster
 	validator validator
 	topics    *topics.Cache
+	history   *topics.History
 	producer  *producer.Producer
 	txn       *txn.Manager // nil without Config.TransactionalID
 
@@ -54,7 +55,10 @@ type Sink struct {
 }
 
 // ReportOffsets implements sink.OffsetReporter.
-func (s *Sink) ReportOffsets(ends sink.Ends) { s.producer.SetEnds(eventEnds{ends, s.stateTopics}) }
+func (s *Sink) ReportOffsets(ends sink.Ends) {
+	s.history.Follow(ends)
+	s.producer.SetEnds(eventEnds{ends, s.stateTopics})
+}
 
 // eventEnds passes on the acknowledgements of the event topics. The other two have their own ways to notice a loss.
 type eventEnds struct {
@@ -101,6 +105,7 @@ func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (
 	if err != nil {
 		return nil, err
 	}
+	cfg.history = new(topics.History)
 	p := producer.New(cfg.producerConfig(codec), log)
 	// Dialing or reauthentication can delay a request, so the connections check again that it may still be sent.
 	kafkaconn.GateWrites(conf, p.Stopped(), p.MaySend)
@@ -118,7 +123,7 @@ func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (
 		return nil, err
 	}
 	s := &Sink{Pacer: p, validator: cfg.validator(), topics: topics.NewCache(cfg.topicsConfig(log), client, log), producer: p}
-	s.cluster = cfg.Cluster()
+	s.cluster, s.history = cfg.Cluster(), cfg.history
 	s.stateTopics = []string{cfg.CheckpointTopic, cfg.DeadLetterTopic}
 	p.Start(client, s.topics, disconnect)
 	if cfg.TransactionalID == "" {

@@ -56,7 +56,8 @@ type Collector struct {
 	oldest time.Time            // oldest record timestamp among the listed rows
 	times  database.KeyRangeSet // the likely timestamps of their records, in Unix seconds
 
-	cleanups map[string]compare.Cleanup // by topic
+	cleanups map[string]compare.Cleanup     // by topic
+	growths  map[string]*partitioner.Growth // by topic
 
 	formats []*recordFormat            // the default format, then one for each of cfg.TableOverrides
 	byTopic map[string][]*recordFormat // formats of the rows listed for each topic

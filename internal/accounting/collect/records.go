@@ -7,8 +7,10 @@ import (
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 )
 
 // Records is the name under which AddRecords reports its progress.
@@ -18,7 +20,29 @@ const Records = "records"
 // exist.
 func (c *Collector) AddRecords(ctx context.Context, extents []kafkaconn.Extent, missing []string, comparison *compare.Comparison) error {
 	comparison.SetExtents(c.withCleanup(ctx, extents), missing)
-	return c.read(ctx, extents, comparison, func(r *kafkaconn.Record) error { return comparison.AddRecord(c.ParseRecord(r)) })
+	counts := map[string]int32{}
+	for _, e := range extents {
+		counts[e.Topic] = max(counts[e.Topic], e.Partition+1)
+	}
+	c.growths = map[string]*partitioner.Growth{}
+	for topic, partitions := range counts {
+		c.growths[topic] = partitioner.NewGrowth(partitions)
+	}
+	return c.read(ctx, extents, comparison, func(r *kafkaconn.Record) error {
+		record := c.ParseRecord(r)
+		if record.ID != nil && len(r.Key) > 0 {
+			c.growths[r.Topic].Add(r.Producer, uint32(record.PartitionHash), r.Partition)
+		}
+		return comparison.AddRecord(record)
+	})
+}
+
+// GrownUnderTraffic returns the topics of the last AddRecords that got more partitions while their events were published.
+func (c *Collector) GrownUnderTraffic() []string {
+	if routing.RowsNamePartition(c.cfg) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.growths)), func(topic string) bool { return !c.growths[topic].UnderTraffic() })
 }
 
 // withCleanup is ExtentsOf with each topic's cleanup policy.

@@ -168,6 +168,8 @@ type Report struct {
 	UndecidedTables int64 `json:"-"`
 	// BrokenTopics describes the topics whose offsets have gone back, if that leaves events missing or undecided.
 	BrokenTopics []string `json:"-"`
+	// GrownUnderTraffic names the topics that got more partitions without a pause.
+	GrownUnderTraffic []string `json:"-"`
 	// AwaitsCensus means that a running instance is about to take a census, which may settle the undecided findings.
 	AwaitsCensus bool `json:"-"`
 	// Children names the child tables and foreign partitions with unpublished rows. Each is an undecided finding.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -98,6 +99,10 @@ func (v *verifier) newStatuses(ctx context.Context) (*statuses, error) {
 			return nil, err
 		}
 	}
+	before.Consult(sync.OnceValue(func() *evidence.Losses { // for the erased rows; after an error, they only look deleted
+		losses, _ := command.LoadLosses(ctx, s.conn.Store)
+		return losses
+	}), false)
 	s.audit = evidence.NewAudit(before, evidence.Cleanup{})
 	return s, nil
 }
@@ -156,8 +161,8 @@ func (s *statuses) prove(ctx context.Context) error {
 	return err
 }
 
-// consultLosses makes the verdicts follow the loss note. That may take a search of the whole checkpoint topic, so it is
-// loaded only if a verdict asks for it. complete reports an error.
+// consultLosses makes the verdicts follow the loss note, as it is after the listing. That may take a search of the whole
+// checkpoint topic, so it waits until a verdict asks. complete reports an error.
 func (s *statuses) consultLosses(ctx context.Context) {
 	const report = true
 	s.proof.Consult(func() *evidence.Losses { return s.loadLosses(ctx) }, report)

@@ -137,7 +137,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	if err := rowStatuses.complete(&report, v.Since, v.Example); err != nil {
 		return report, err
 	}
-	report.NotFound = notFound
+	report.NotFound, report.GrownUnderTraffic = notFound, v.GrownUnderTraffic()
 	report.MovedAt = rowStatuses.audit.MovedAt(comparison.OldestRecord())
 	if report.Counts[compare.Undecided] > 0 && rowStatuses.proof.AwaitsCensus() {
 		report.AwaitsCensus = v.mayBeRunning(ctx)

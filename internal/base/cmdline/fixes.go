@@ -1,6 +1,7 @@
 package cmdline
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -8,8 +9,19 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// DeletedTopicFix precedes the advice to create a missing event topic, which would let new events overtake lost ones.
+// DeletedTopic is the advice for a topic that does not exist, although it has acknowledged events of the connector.
+var DeletedTopic = fault.Join(
+	fault.Risk("Consumers lack the events that they had not read from that topic. Do not delete outbox rows: they may be the only copy."),
+	fault.Run("Do not create the topic yourself, because new events would get there ahead of the earlier ones. To restore it with every event that still has its row, run:", "outboxd recover"))
+
+// DeletedTopicFix precedes the advice to create any other missing event topic. The checkpoint may have forgotten that it
+// had events, and new ones would then overtake those.
 var DeletedTopicFix = fault.Run("If the topic was deleted, its events are missing. In that case run this first, and follow its advice:", "outboxd verify")
+
+// GrownUnderTraffic says what it means that a topic got more partitions without a pause.
+func GrownUnderTraffic(topic string) string {
+	return fmt.Sprintf("partitions were added to topic %q without `outboxd pause`; that loses no event, but consumers may have read an aggregate's later event first", topic)
+}
 
 // RestartFix follows the advice to change a variable of a running instance.
 var RestartFix = fault.Do("Then restart outboxd, and any standby.")

@@ -63,6 +63,7 @@ type Recorder interface {
 	Forget()
 	Seal(ctx context.Context)
 	PublishesAhead() bool
+	HasDelivered(topic string) bool
 	ReleasingRecovered(bool)
 }
 
@@ -191,13 +192,13 @@ func (p *Parker) logOpened(e *Entry) {
 // or impossible. It may be called from any goroutine.
 func (p *Parker) Fix(e *checkpoint.Parked) fault.Advice {
 	fix := p.registry.fixOf(e.ID)
-	if len(fix.Fix) == 0 && e.Reason == sink.ReasonUnknownTopic {
-		fix = createTopicFix(e.Topic)
+	if e.Reason == sink.ReasonUnknownTopic {
+		fix = p.missingTopicFix(e.Topic, fix)
 	}
 	release := ReleaseCommand(e.ID)
 	switch missing := p.registry.missingTopicOf(e.ID); {
 	case missing != "" && startsWithDelayed(*e):
-		return fault.Join(fault.Do("The event is due, but topic %q was not found.", missing), createTopicFix(missing), releasedWithTopic)
+		return fault.Join(fault.Do("The event is due, but topic %q was not found.", missing), p.missingTopicFix(missing, fault.Advice{}), releasedWithTopic)
 	case p.registry.isDelayed(e, time.Now()):
 		return releasedWhenDue
 	case e.Reason == sink.ReasonNotDue:
@@ -211,15 +212,22 @@ func (p *Parker) Fix(e *checkpoint.Parked) fault.Advice {
 	case p.awaitsTopic(e):
 		return fault.Join(fix, releasedWithTopic)
 	case len(fix.Fix) == 0: // the event was parked before this instance loaded the checkpoint
-		return fault.Join(fault.Run("Fix the cause. This command says how:", "outboxd help "+cmdline.ShellWord(e.Reason)),
-			fault.Run("Then release the events. If one is still rejected, that prints the exact fix:", release))
+		return fault.Run("If the cause is fixed, this command publishes the events. If not, they stay parked, and it prints the fix:", release)
 	}
 	return fault.Join(fix, fault.Run("Then run:", release))
 }
 
 var releasedWithTopic = fault.Do("Once the topic exists, the events are released automatically.")
 
-func createTopicFix(topic string) fault.Advice {
+// missingTopicFix returns today's advice for a topic that does not exist. atRejection is what the sink has advised, if that
+// is known. It is outdated after a recovery that had no rows with which to restore a deleted topic.
+func (p *Parker) missingTopicFix(topic string, atRejection fault.Advice) fault.Advice {
+	if p.cfg.Recorder.HasDelivered(topic) {
+		return fault.Join(fault.Detail("Topic %q was deleted.", topic), cmdline.DeletedTopic)
+	}
+	if len(atRejection.Fix) > 0 && !slices.Equal(atRejection.Commands(), cmdline.DeletedTopic.Commands()) {
+		return atRejection
+	}
 	return fault.Join(cmdline.DeletedTopicFix, fault.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(topic)))
 }
 

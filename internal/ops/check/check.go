@@ -113,7 +113,9 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 		return append(previews(ctx, p, newest, servers.checkTopic, showPayload), tryRecentRows(ctx, p, samples, servers.checkTopic)...)
 	})
 	existing := startIf(steps, servers.kafkaWorks(), func() []preflight.Result {
-		return start.compareRecords(ctx, p, slices.Concat(newest.rows, recentRows(samples)))
+		started := start
+		started.ends = savedEnds(ctx, p, servers.store().saved)
+		return started.compareRecords(ctx, p, slices.Concat(newest.rows, recentRows(samples)))
 	})
 	polled := ahead.Start(steps, func() poller.Report {
 		if !servers.kafkaWorks() {

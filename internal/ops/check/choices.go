@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -29,6 +30,7 @@ type newStart struct {
 	all    []*source.Table // the connector's usable tables
 	tables []*source.Table // those of them that start
 	first  bool            // the connector has no position, so nothing has been published
+	ends   evidence.Ends   // of the topics that it has written to; only Run sets them
 }
 
 // findNewStart returns the newStart of a connector that has saved a position, which may be empty. db is used only if
@@ -134,7 +136,7 @@ const partitionerVariable = "OUTBOXD_KAFKA_PARTITIONER"
 // choosesPartitioner reports whether the start must be refused if its topics have another producer's partitioning.
 func (s newStart) choosesPartitioner() bool {
 	c := s.config
-	return (s.first || len(s.tables) > 0) && c.PublishesToKafka() && c.IsDefault(partitionerVariable) && !rowsNamePartition(c)
+	return (s.first || len(s.tables) > 0) && c.PublishesToKafka() && c.IsDefault(partitionerVariable) && !routing.RowsNamePartition(c)
 }
 
 // compareRecords is compareExistingRecords, with a failure in place of each warning that refuses the start. rows are
@@ -142,6 +144,7 @@ func (s newStart) choosesPartitioner() bool {
 func (s newStart) compareRecords(ctx context.Context, p *wiring.Parts, rows []source.Row) []preflight.Result {
 	topics := configuredTopics(s.config)
 	topics.addRows(s.config, rows)
+	topics.ends = s.ends
 	starting := s.ownTopics(rows)
 	topics.own = append(topics.own, starting...)
 	results := compareExistingRecords(ctx, p, topics)

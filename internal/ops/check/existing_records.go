@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -67,7 +69,7 @@ func comparePartitioner(
 	samples []kafkaconn.KeySample,
 	err error,
 ) []preflight.Result {
-	if results := sampleResults(c, topics.own, samples, len(names)); len(results) > 0 {
+	if results := sampleResults(c, topics, samples, len(names)); len(results) > 0 {
 		return results
 	}
 
@@ -107,9 +109,8 @@ func samplingFailure(samples []kafkaconn.KeySample) error {
 }
 
 // sampleResults returns a result for each topic whose keys would move, and one for all whose keys stay.
-// own are the topics that the connector is known to publish to, and existing is the number of topics that could have
-// been sampled.
-func sampleResults(c *config.Config, own []string, samples []kafkaconn.KeySample, existing int) []preflight.Result {
+// existing is the number of topics that could have been sampled.
+func sampleResults(c *config.Config, topics eventTopics, samples []kafkaconn.KeySample, existing int) []preflight.Result {
 	configured := partitioner.Named(c.Kafka.Partitioner)
 	var results []preflight.Result
 	var explained []string // the topics whose keys stay
@@ -117,13 +118,22 @@ func sampleResults(c *config.Config, own []string, samples []kafkaconn.KeySample
 		if s.Keys() < partitioner.MinKeys {
 			continue
 		}
-		isOwn := slices.Contains(own, s.Topic)
+		isOwn := slices.Contains(topics.own, s.Topic)
 		actual, found := s.Identify(configured)
+		grown, underTraffic := s.Growth(configured)
+		hasWritten := evidence.AnyEnd(topics.ends[s.Topic]) && !routing.RowsNamePartition(c)
 		switch {
+		case hasWritten && underTraffic:
+			results = append(results, preflight.Caveat(partitionerCheckID, cmdline.GrownUnderTraffic(s.Topic)))
+		case grown && !found && (hasWritten || !isOwn):
+			explained = append(explained, s.Topic+" (which has got more partitions)")
+		case hasWritten && !found: // it is too late to keep those keys where they are
+			results = append(results, preflight.Caveat(partitionerCheckID,
+				fmt.Sprintf("topic %q has records whose keys go to other partitions today, as after partitions were added several times", s.Topic)))
 		case !found:
-			results = append(results, unknownPartitioner(s, configured, isOwn && !rowsNamePartition(c)))
+			results = append(results, unknownPartitioner(s, configured, isOwn && !routing.RowsNamePartition(c)))
 		case actual != configured:
-			results = append(results, otherPartitioner(s, configured, actual, isOwn, movedBy(actual, own, samples)))
+			results = append(results, otherPartitioner(s, configured, actual, isOwn, movedBy(actual, topics.own, samples)))
 		default:
 			explained = append(explained, s.Topic)
 		}
@@ -196,13 +206,6 @@ func unknownPartitioner(s kafkaconn.KeySample, configured partitioner.Partitione
 
 func movedKeys(s kafkaconn.KeySample, p partitioner.Partitioner) string {
 	return fmt.Sprintf("%s moves %d of %d sampled keys to another partition, where new events can overtake unconsumed ones", p, s.Keys()-s.Matches(p), s.Keys())
-}
-
-// rowsNamePartition reports whether the rows of any table name their partition.
-func rowsNamePartition(c *config.Config) bool {
-	return slices.ContainsFunc(routing.EventSettings(c), func(e config.Event) bool {
-		return slices.ContainsFunc(e.Placement, func(p config.Placement) bool { return p.Place == "partition" })
-	})
 }
 
 // builtInCodecs are those that every common client reads without an extra package.

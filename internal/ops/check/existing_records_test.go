@@ -54,7 +54,7 @@ func TestUnexplainedKeysAreAWarningOnlyIfOutboxdMovesThem(t *testing.T) {
 	t.Parallel()
 	roundRobin := kafkaconn.KeySample{Topic: "orders", Sample: partitioner.NewSample(6)}
 	for i := range int32(60) {
-		roundRobin.Add(fmt.Append(nil, i), i%6)
+		roundRobin.Add(partitioner.Producer{}, fmt.Append(nil, i), i%6)
 	}
 	for settings, want := range map[string]preflight.Status{
 		"TOPIC=orders":            preflight.StatusWarn,
@@ -62,7 +62,7 @@ func TestUnexplainedKeysAreAWarningOnlyIfOutboxdMovesThem(t *testing.T) {
 		"TOPIC=orders COLUMN_PLACEMENT=shard:partition": preflight.StatusOK,
 	} {
 		c := configWith(t, settings)
-		results := sampleResults(c, configuredTopics(c).own, []kafkaconn.KeySample{roundRobin}, 1)
+		results := sampleResults(c, configuredTopics(c), []kafkaconn.KeySample{roundRobin}, 1)
 		if len(results) != 1 {
 			t.Errorf("%s: results = %+v, want one", settings, results)
 			continue
@@ -77,14 +77,14 @@ func TestPartitionerIsNotAdvisedIfItMovesTheKeysOfAnOwnTopic(t *testing.T) {
 	sample := func(topic string, p partitioner.Partitioner) kafkaconn.KeySample {
 		s := kafkaconn.KeySample{Topic: topic, Sample: partitioner.NewSample(6)}
 		for i := range 60 {
-			s.Add(fmt.Append(nil, i), p.Partition(fmt.Append(nil, i), 6))
+			s.Add(partitioner.Producer{}, fmt.Append(nil, i), p.Partition(fmt.Append(nil, i), 6))
 		}
 		return s
 	}
 	c := configWith(t, "")
 	samples := []kafkaconn.KeySample{sample("orders", partitioner.CRC32), sample("invoices", partitioner.Named(c.Kafka.Partitioner))}
 	for own, want := range map[string]string{"orders": "[OUTBOXD_KAFKA_PARTITIONER=crc32]", "orders invoices": "[]", "invoices": "[]"} {
-		r := sampleResults(c, strings.Fields(own), samples, 2)[0]
+		r := sampleResults(c, eventTopics{own: strings.Fields(own)}, samples, 2)[0]
 		expect.Equal(t, own+": status", r.Status, preflight.StatusWarn)
 		expect.Equal(t, own+": settings", fmt.Sprint(configtest.Pasted(t, r.Fix.String())), want)
 	}
@@ -128,7 +128,7 @@ func TestPartitionerHasACaveatIfSomeKeysWereNotCompared(t *testing.T) {
 	c := configWith(t, "TOPIC=orders")
 	empty := kafkaconn.KeySample{Topic: "orders", Sample: partitioner.NewSample(6)}
 	few := kafkaconn.KeySample{Topic: "orders", Sample: partitioner.NewSample(6)}
-	few.Add([]byte("1"), 0)
+	few.Add(partitioner.Producer{}, []byte("1"), 0)
 	unreadable := empty
 	unreadable.Err = errors.New("no leader")
 	for name, test := range map[string]struct {

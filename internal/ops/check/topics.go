@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -127,6 +128,15 @@ func describeDestination(cfg kafka.Config, m *sink.Message, topic kafka.Topic) s
 
 // missingTopicResults says what would happen to an event whose topic does not exist.
 func missingTopicResults(ctx context.Context, p *wiring.Parts, name string, load checkpointLoader) []preflight.Result {
+	saved, err := load()
+	if evidence.AnyEnd(savedEnds(ctx, p, saved)[name]) {
+		r := preflight.Warn(topicCheck, fmt.Sprintf("topic %q was deleted", name), cmdline.DeletedTopic)
+		r.Err = errTopicDeleted
+		if stopsAtMissingTopic(p.Config, load) {
+			r.Status = preflight.StatusFail
+		}
+		return []preflight.Result{preflight.WithSubject(name, r)}
+	}
 	if p.Kafka.CreateTopics {
 		if denial := checkCreation(ctx, p, name); denial != nil {
 			return denial
@@ -140,7 +150,6 @@ func missingTopicResults(ctx context.Context, p *wiring.Parts, name string, load
 		fault.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(name)),
 		fault.Run("If outboxd may not create topics, add a Kafka administrator's --command-config and run:",
 			kafka.CreateCommand(p.SinkConfig(), name)))
-	saved, err := load()
 	isFirstStart := errors.Is(err, checkpoint.ErrNone) || (err == nil && saved.Intent())
 	if isFirstStart && !slices.Contains(configuredTopics(p.Config).own, name) { // a row has named it
 		r.Add(fault.Do("check sees only the topics of recent rows. Create those of older rows too, or set OUTBOXD_KAFKA_CREATE_TOPICS=true."))
@@ -151,11 +160,22 @@ func missingTopicResults(ctx context.Context, p *wiring.Parts, name string, load
 	return []preflight.Result{preflight.WithSubject(name, r)}
 }
 
+var errTopicDeleted = errors.New("the topic was deleted")
+
+// savedEnds returns how far the connector has written today's topics.
+func savedEnds(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint) evidence.Ends {
+	if saved.Offsets == "" {
+		return nil
+	}
+	state, _ := evidence.Load(saved) // it has the ends even if the ledger cannot be parsed
+	return state.Ends(ctx, p.Today())
+}
+
 // suspectDeletion adds to the results for missing topics that they may have been deleted. It is for a connector that has
 // already run with these settings.
 func suspectDeletion(results []preflight.Result) {
 	for i, r := range results {
-		if r.ID == topicCheck && r.Subject() != "" {
+		if r.ID == topicCheck && r.Subject() != "" && !errors.Is(r.Err, errTopicDeleted) {
 			results[i] = withFix(r, cmdline.DeletedTopicFix, r.Fix.Advice())
 		}
 	}
@@ -181,9 +201,10 @@ func stopsAtMissingTopic(c *config.Config, load checkpointLoader) bool {
 // eventTopics is what is known of a connector's topics before it publishes. A topic's name usually depends on the row,
 // so the checks that examine the existing topics have to work out which ones are the connector's.
 type eventTopics struct {
-	own         []string // the topics that the connector is known to publish to
-	patterns    []string // for path.Match; another application's topics can match too
-	namedByRows bool     // a template has no fixed text, so only rows can show its topics
+	own         []string      // the topics that the connector is known to publish to
+	ends        evidence.Ends // of those that it has written to
+	patterns    []string      // for path.Match; another application's topics can match too
+	namedByRows bool          // a template has no fixed text, so only rows can show its topics
 	isState     func(topic string) bool
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 )
 
 const (
@@ -42,6 +43,11 @@ type Record struct {
 	Key       []byte // nil: a null key
 	Value     []byte // nil: a tombstone
 	Headers   []Header
+	Producer  partitioner.Producer
+}
+
+func producerOf(b *sarama.RecordBatch) partitioner.Producer {
+	return partitioner.Producer{ID: b.ProducerID, Epoch: b.ProducerEpoch}
 }
 
 // Header is a record header. A nil Value is a null header.
@@ -357,7 +363,7 @@ func (r *partitionReader) visitCommitted(result FetchResult, from int64) error {
 }
 
 func (r *partitionReader) visitBatch(b *sarama.RecordBatch, from int64) error {
-	out := Record{Topic: r.extent.Topic, Partition: r.extent.Partition}
+	out := Record{Topic: r.extent.Topic, Partition: r.extent.Partition, Producer: producerOf(b)}
 	for _, record := range b.Records {
 		out.Offset = b.FirstOffset + record.OffsetDelta
 		if out.Offset < from || out.Offset >= r.extent.Stable {

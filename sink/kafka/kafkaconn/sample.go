@@ -124,11 +124,14 @@ func (s *keySampler) sampleGroup(ctx context.Context, topics []string) []KeySamp
 }
 
 // sample reads the partitions of one topic. listErrs is the result of listExtents for them.
+//
+// It begins with the last one. If partitions were added, only the new ones show that today's count is in use.
 func (s *keySampler) sample(ctx context.Context, sample *KeySample, extents []Extent, listErrs []error) {
-	for i, e := range extents {
+	for n := range extents {
+		i := (n + len(extents) - 1) % len(extents)
 		err := listErrs[i]
 		if err == nil {
-			err = s.readTail(*sample, e)
+			err = s.readTail(*sample, extents[i])
 		}
 		if err != nil {
 			sample.Err = err
@@ -184,7 +187,7 @@ func (s *keySampler) add(sample KeySample, request FetchRequest, result FetchRes
 		for _, r := range b.Records {
 			s.bytes += len(r.Key) + len(r.Value)
 			if !b.Control && b.FirstOffset+r.OffsetDelta >= request.Offset { // a batch may begin before that offset
-				sample.Add(r.Key, request.Partition)
+				sample.Add(producerOf(b), r.Key, request.Partition)
 				sample.Codecs[b.Codec.String()] = true
 			}
 		}

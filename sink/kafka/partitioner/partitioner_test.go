@@ -21,7 +21,7 @@ func addKeys(s *Sample, prefix string, n int, place func([]byte, int32) int32) {
 		key := fmt.Appendf(nil, "%s-%d", prefix, i)
 		partition := place(key, s.partitions)
 		for range 3 {
-			s.Add(key, partition)
+			s.Add(Producer{}, key, partition)
 		}
 	}
 }
@@ -49,8 +49,8 @@ func TestIdentify(t *testing.T) {
 				addKeys(s, "later", c.configured, configured.Partition)
 				addKeys(s, "stray", c.scattered, anywhere)
 				for partition := range partitions {
-					s.Add(nil, partition)
-					s.Add([]byte{}, partition)
+					s.Add(Producer{}, nil, partition)
+					s.Add(Producer{}, []byte{}, partition)
 				}
 				if got, found := s.Identify(configured); found != c.found || (found && got != actual) {
 					t.Errorf("%s, %d partitions, %s configured: got %s, %t; want %s, %t", c.name, partitions, configured, got, found, actual, c.found)

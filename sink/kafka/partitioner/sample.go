@@ -13,7 +13,7 @@ const (
 // that earlier producers used. It keeps only the hashes of the keys.
 type Sample struct {
 	partitions int32
-	keys       map[placedKey]struct{}
+	keys       map[placedKey]Producer // the first that has put it there
 }
 
 type placedKey struct {
@@ -23,11 +23,11 @@ type placedKey struct {
 
 // NewSample returns an empty sample of a topic with the given number of partitions.
 func NewSample(partitions int32) *Sample {
-	return &Sample{partitions: partitions, keys: map[placedKey]struct{}{}}
+	return &Sample{partitions: partitions, keys: map[placedKey]Producer{}}
 }
 
 // Add notes a record. A key counts once per partition. Null and empty keys do not count, because clients scatter them.
-func (s *Sample) Add(key []byte, partition int32) {
+func (s *Sample) Add(by Producer, key []byte, partition int32) {
 	if len(key) == 0 {
 		return
 	}
@@ -35,7 +35,9 @@ func (s *Sample) Add(key []byte, partition int32) {
 	for p := range k.hashes {
 		k.hashes[p] = Partitioner(p).Hash(key)
 	}
-	s.keys[k] = struct{}{}
+	if _, known := s.keys[k]; !known {
+		s.keys[k] = by
+	}
 }
 
 // Keys returns the size of the sample.
@@ -60,6 +62,21 @@ func (s *Sample) Identify(configured Partitioner) (_ Partitioner, found bool) {
 	return configured, false
 }
 
+// Growth reports whether the topic has got more partitions, because a lower count explains the keys that p would move
+// today, and whether that is known to have happened under traffic.
+func (s *Sample) Growth(p Partitioner) (grown, underTraffic bool) {
+	moved, growth := s.movedBy(p), NewGrowth(s.partitions)
+	for k, by := range s.keys {
+		growth.Add(by, k.hashes[p], k.partition)
+	}
+	for moved.partitions = 1; moved.partitions < s.partitions && moved.Keys() > 0; moved.partitions++ {
+		if 100*moved.Matches(p) >= explainedPercent*moved.Keys() {
+			return true, growth.UnderTraffic()
+		}
+	}
+	return false, false
+}
+
 func (s *Sample) explainedBy(p Partitioner) bool {
 	return s.Keys() >= MinKeys && 100*s.Matches(p) >= explainedPercent*s.Keys()
 }
@@ -67,9 +84,9 @@ func (s *Sample) explainedBy(p Partitioner) bool {
 // movedBy returns the keys that p would put in another partition.
 func (s *Sample) movedBy(p Partitioner) *Sample {
 	moved := NewSample(s.partitions)
-	for k := range s.keys {
+	for k, by := range s.keys {
 		if k.hashes[p]%uint32(s.partitions) != uint32(k.partition) {
-			moved.keys[k] = struct{}{}
+			moved.keys[k] = by
 		}
 	}
 	return moved

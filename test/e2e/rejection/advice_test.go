@@ -29,7 +29,12 @@ func TestAdviceForParkedEventsFollowsTheirDeletedTopic(t *testing.T) {
 	advised := func() string {
 		return strings.Join(slices.DeleteFunc(f.StatusCommands(), func(c string) bool { return c == "outboxd parked list" }), "; ")
 	}
-	expect.Contains(t, "commands without the topic", advised(), "--create")
+	requireDeletionNamed(f, p)
+	expect.Equal(t, "commands without the topic", advised(), "outboxd recover; outboxd parked release --all")
+	p.Stop(t)
+	p = f.StartActive()
+	expect.Equal(t, "commands after a restart", advised(), "outboxd recover; outboxd parked release --all")
+	requireDeletionNamed(f, nil)
 
 	f.CreateTopic(f.Topics[0], e2e.Partitions, nil)
 	expect.Equal(t, "commands with an empty topic", advised(), "outboxd verify; outboxd parked release --all")
@@ -46,4 +51,45 @@ func TestAdviceForParkedEventsFollowsTheirDeletedTopic(t *testing.T) {
 	f.Paste(advised())
 	f.RequireRecords(2)
 	f.Verify(0, "--wait")
+}
+
+// requireDeletionNamed requires that every report advises a recovery, and none the topic's creation. p may be nil.
+func requireDeletionNamed(f *e2e.Fixture, p *harness.Process) {
+	f.T.Helper()
+	reports := map[string]string{"status": f.StatusOnOneLine(), "check": f.Reported("kafka.topic")}
+	if len(f.ParkedList()) > 0 {
+		reports["parked list"] = f.Run(0, "parked", "list")
+	}
+	if p != nil {
+		reports["log"] = p.Log()
+	}
+	for name, text := range reports {
+		text = strings.ToLower(strings.Join(strings.Fields(text), " "))
+		expect.Contains(f.T, name, text, "was deleted", "outboxd recover")
+		for _, wrong := range []string{"create it", "--create", "outboxd setup", "if the topic was deleted", "nothing is lost"} {
+			expect.Lacks(f.T, name, text, wrong)
+		}
+	}
+}
+
+// The topic is deleted under a producer that has written to it.
+//
+//test:tier nightly=mysql
+func TestDeletedTopicIsNamedAtOnce(t *testing.T) {
+	e2e.EachAlternatingMode(t, 0, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, f *e2e.Fixture) {
+		f.Topics, f.Types = f.Topics[:1], f.Types[:1]
+		f.WithTopics().EnableCommands()
+		f.Set("OUTBOXD_DRAIN_TIMEOUT=1s") // the recovery waits that long for the event in flight
+		p := f.StartActive()
+		f.CommitEvent("old", 1)
+		f.Verify(0, "--wait")
+
+		harness.DeleteTopic(t, f.Topics[0])
+		f.CommitEvent("old", 1)
+		p.WaitLog(t, "topic was deleted", 0)
+		requireDeletionNamed(f, p)
+		f.Paste(f.StatusCommands()...)
+		f.Verify(0, "--wait")
+		f.RequireRecords(2)
+	})
 }

@@ -48,7 +48,8 @@ type lookup struct {
 func (p *Producer) findLeaders() time.Duration {
 	due, staleTopics, wait := p.dueLookups()
 	if len(staleTopics) > 0 {
-		if err := p.client.RefreshMetadata(staleTopics...); err != nil {
+		err := p.client.RefreshMetadata(staleTopics...)
+		if err != nil && !errors.Is(err, sarama.ErrUnknownTopicOrPartition) { // that topic's lookups report it
 			p.reportLeaderless(err)
 			if kafkaconn.Unreachable(err) { // each lookup would dial the same dead brokers
 				return min(wait, p.postponeLookups(due))
@@ -138,7 +139,11 @@ func (p *Producer) handleFailedLookup(part *partition, err error) time.Duration 
 	p.mu.Unlock()
 
 	err = fmt.Errorf("partition %d of topic %q: %w", part.index, part.topic, err)
-	p.reportLeaderless(err)
+	if errors.Is(err, sarama.ErrUnknownTopicOrPartition) && p.topics.WasDeleted(part.topic) {
+		p.topics.ReportDeleted(&p.leaderlessReason, part.topic)
+	} else {
+		p.reportLeaderless(err)
+	}
 	// fail stops the producer. The engine then opens a new sink, which creates the topic, or reports that the topic or
 	// an ACL is missing.
 	if stranded != nil {

@@ -48,6 +48,7 @@ type Config struct {
 	CanPark         func(context.Context) bool
 	Reject          func(cause error, m *sink.Message) error // builds the error that rejects m
 	Limits          *Limits
+	History         *History
 	MaxMessageBytes int
 }
 
@@ -193,6 +194,8 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 	switch {
 	case notFound && c.cfg.Create:
 		c.create(ctx, topic)
+	case notFound && c.cfg.History.HasDelivered(topic):
+		c.warn(topic, deletedSymptom, "", cmdline.DeletedTopic)
 	case notFound:
 		c.warn(topic, "topic does not exist, waiting for it", "", fault.Join(cmdline.DeletedTopicFix,
 			fault.Run("Create it. If outboxd may create topics, restart it with OUTBOXD_KAFKA_CREATE_TOPICS=true, or run:",
@@ -208,12 +211,30 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 	return 0, nil
 }
 
+const deletedSymptom = "topic was deleted"
+
+// WasDeleted reports whether the topic has had events, and the brokers now say that it does not exist.
+func (c *Cache) WasDeleted(topic string) bool {
+	return c.cfg.History.HasDelivered(topic) && errors.Is(c.client.RefreshMetadata(topic), sarama.ErrUnknownTopicOrPartition)
+}
+
+// ReportDeleted puts the wait for a deleted topic into slot, and logs it once.
+func (c *Cache) ReportDeleted(slot *blocker.Slot, topic string) {
+	c.warn(topic, deletedSymptom, "", cmdline.DeletedTopic)
+	reason := c.state(topic).reason
+	slot.Set(reason.What, reason.Fix)
+}
+
 func (c *Cache) create(ctx context.Context, topic string) {
 	created, err := kafkaconn.EnsureTopic(ctx, c.client, c.cfg.Spec(topic))
 	if created {
 		c.log.Info("topic created", zap.String("topic", topic))
 	}
-	if err != nil {
+	switch {
+	case err == nil:
+	case c.cfg.History.HasDelivered(topic):
+		c.warn(topic, deletedSymptom, "", cmdline.DeletedTopic)
+	default:
 		fix := fault.Do("Create it, or allow outboxd to. Check OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION.")
 		if kafkaconn.Denied(err) {
 			fix = fault.Join(fault.Do("Create it, or let outboxd create it."),

@@ -103,7 +103,7 @@ func (m *Manager) addPartitions(ctx context.Context, partitions map[string][]int
 				// ErrOperationNotAttempted only means that another partition failed.
 				if p.Err != sarama.ErrNoError && p.Err != sarama.ErrOperationNotAttempted {
 					failedTopic = topic
-					return fmt.Errorf("partition %d of topic %q: %w", p.Partition, topic, p.Err)
+					return partitionError{partition{topic, p.Partition}, p.Err}
 				}
 			}
 		}
@@ -111,6 +111,18 @@ func (m *Manager) addPartitions(ctx context.Context, partitions map[string][]int
 	})
 	return failedTopic, err
 }
+
+// partitionError is the coordinator's answer about one partition.
+type partitionError struct {
+	partition
+	code sarama.KError
+}
+
+func (e partitionError) Error() string {
+	return fmt.Sprintf("partition %d of topic %q: %v", e.index, e.topic, e.code)
+}
+
+func (e partitionError) Unwrap() error { return e.code }
 
 // endTransaction commits or aborts. Repeating it for a completed transaction succeeds.
 func (m *Manager) endTransaction(ctx context.Context, end outcome) error {
@@ -184,7 +196,10 @@ func (m *Manager) request(ctx context.Context, operation string, send func(*sara
 		if errors.Is(err, sarama.ErrUnknownTopicOrPartition) { // of a topic that the transaction is to write
 			fix = cmdline.DeletedTopicFix
 		}
-		if time.Since(start) >= reportAfter {
+		failed, _ := errors.AsType[partitionError](err)
+		if failed.code == sarama.ErrUnknownTopicOrPartition && m.cfg.Topics.WasDeleted(failed.topic) {
+			m.cfg.Topics.ReportDeleted(&m.coordinatorReason, failed.topic)
+		} else if time.Since(start) >= reportAfter {
 			m.reportCoordinator(address, operation, err, fix)
 		}
 		if sleepErr := m.sleep(ctx, delay); sleepErr != nil {
