@@ -46,26 +46,42 @@ func fakePooler(t *testing.T, rejection *pgproto3.ErrorResponse, rows ...[]strin
 				b.Send(&pgproto3.ParameterStatus{Name: "standard_conforming_strings", Value: "on"})
 				b.Send(&pgproto3.ParameterStatus{Name: "client_encoding", Value: "UTF8"})
 				b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
-				_ = b.Flush()
-				for _, row := range rows {
-					if _, err := b.Receive(); err != nil {
-						return
-					}
-					values := make([][]byte, len(row))
-					for i, value := range row {
-						values[i] = []byte(value)
-					}
-					b.Send(&pgproto3.RowDescription{Fields: make([]pgproto3.FieldDescription, len(row))})
-					b.Send(&pgproto3.DataRow{Values: values})
-					b.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")})
-					b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
-					_ = b.Flush()
-				}
-				_, _ = b.Receive()
+				serveRows(b, rows)
 			}()
 		}
 	}()
 	return l.Addr().String()
+}
+
+// serveRows answers each query with one of rows, apart from those of the probe for Pgpool-II, which it lets pass.
+func serveRows(b *pgproto3.Backend, rows [][]string) {
+	for b.Flush() == nil {
+		message, err := b.Receive()
+		if err != nil {
+			return
+		}
+		switch m := message.(type) {
+		case *pgproto3.Close:
+			b.Send(&pgproto3.CloseComplete{})
+			continue
+		case *pgproto3.Query:
+			if strings.Contains(m.String, "DECLARE") {
+				break
+			}
+			if len(rows) == 0 {
+				return
+			}
+			values := make([][]byte, len(rows[0]))
+			for i, value := range rows[0] {
+				values[i] = []byte(value)
+			}
+			rows = rows[1:]
+			b.Send(&pgproto3.RowDescription{Fields: make([]pgproto3.FieldDescription, len(values))})
+			b.Send(&pgproto3.DataRow{Values: values})
+			b.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")})
+		}
+		b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+	}
 }
 
 // A pooler is reported as the cause whether it rejects or accepts the connection. The messages are those of PgBouncer

@@ -100,6 +100,17 @@ func TestStartupOnlyParameterInURL(t *testing.T) {
 	open(t, c)
 }
 
+// Pgpool-II passes on the backend's pid. Package platform/pgpool tests the real one.
+func TestPoolerWithTheBackendsPIDIsRefused(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t)
+	pooler := pgproxy.Proxy{Forward: pgproxy.Neon().Forward, DropsPortalClose: true}.Start(t, d.Addr())
+	_, err := newSource(t, d.through(pooler)).Acquire(t.Context(), nil)
+	if !fault.Is(err, fault.CodeConfig) || !strings.Contains(err.Error(), "connection pooler") {
+		t.Errorf("acquire: %v", err)
+	}
+}
+
 // Only setup works through a pooler, and nothing is left in the session that the application will use next. The proxy in
 // front of PgBouncer drops the parameters that PgBouncer would reject, as on Neon's pooled hosts.
 func TestPoolerAllowsOnlySetup(t *testing.T) {

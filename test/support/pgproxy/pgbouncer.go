@@ -37,15 +37,20 @@ default_pool_size = 1
 	if err := os.WriteFile(file, []byte(settings), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), program, file)
+	startPooler(t, exec.CommandContext(t.Context(), program, file), addr)
+	return addr
+}
+
+// startPooler starts cmd, which must have the test's context, and waits until it listens on addr.
+func startPooler(t *testing.T, cmd *exec.Cmd, addr string) {
+	t.Helper()
 	cmd.Stderr = t.Output()
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the test's context has killed it
-	harness.Eventually(t, "PgBouncer listens", func() bool {
+	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the test's context has stopped it
+	harness.Eventually(t, "the pooler listens", func() bool {
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", addr)
 		return err == nil && conn.Close() == nil
 	})
-	return addr
 }

@@ -1,5 +1,5 @@
-// Package pgproxy puts proxies that speak the Postgres protocol in front of a real server: an imitation of Neon's, and
-// PgBouncer.
+// Package pgproxy puts proxies that speak the Postgres protocol in front of a real server: an imitation of Neon's,
+// PgBouncer and Pgpool-II.
 package pgproxy
 
 import (
@@ -23,6 +23,8 @@ type Proxy struct {
 	Forward []string
 	// RandomPID replaces the process ID that the server announces. Cancel requests then have no effect.
 	RandomPID bool
+	// DropsPortalClose keeps each Close of a portal from the server, as Pgpool-II does for a cursor.
+	DropsPortalClose bool
 	// OnExecute, if not nil, is called with each prepared statement that a client runs. Connections call it
 	// concurrently.
 	OnExecute func(statement string)

@@ -22,6 +22,8 @@ func (p Proxy) relayRequests(client io.Reader, server io.Writer) {
 		switch {
 		case header[0] == 'P': // Parse: name, SQL
 			prepared[texts[0]] = texts[1]
+		case header[0] == 'C' && body[0] == 'P' && p.DropsPortalClose:
+			continue
 		case header[0] == 'B' && p.OnExecute != nil: // Bind: portal, name
 			p.OnExecute(prepared[texts[1]])
 		case header[0] == 'Q' && p.OnQuery != nil: // Query: SQL

@@ -3,7 +3,7 @@
 . "$here/kubernetes.sh"
 . "$here/deployment.sh"
 
-TOOLS=(cc avro promtool prometheus pgbouncer helm kubernetes goreleaser compose docker containerd stand-ins machine-252 machine-257 systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php spring spring-recipes django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
+TOOLS=(cc avro promtool prometheus pgbouncer pgpool helm kubernetes goreleaser compose docker containerd stand-ins machine-252 machine-257 systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php spring spring-recipes django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
 MAVEN_VERSION=3.10.3
 JAVA_ROOT=$CACHE/java-25.0.2-maven-$MAVEN_VERSION
 
@@ -55,6 +55,10 @@ do_tool() {
     root=$CACHE/pgbouncer-1.24
     cached "$root" pgbouncer_fetch "$root"
     echo "$root/run/pgbouncer" ;;
+  pgpool)
+    root=$CACHE/pgpool-4.6
+    cached "$root" pgpool_fetch "$root"
+    echo "$root/run/pgpool" ;;
   helm) helm_tool ;;
   kubernetes) kubernetes_tool ;;
   avro) avro_tool ;;
@@ -92,6 +96,8 @@ promtool_fetch() { debian_fetch "$1" trixie 2.53 promtool; debian_programs "$1" 
 prometheus_fetch() { debian_fetch "$1" trixie 2.53 prometheus; debian_programs "$1" usr/bin/prometheus; }
 
 pgbouncer_fetch() { debian_fetch "$1" trixie 1.24 pgbouncer; debian_programs "$1" usr/sbin/pgbouncer; }
+
+pgpool_fetch() { debian_fetch "$1" trixie 4.6 pgpool2; debian_programs "$1" usr/sbin/pgpool; }
 
 qemu_fetch() { debian_fetch "$1" bookworm 7 qemu-user; debian_programs "$1" usr/bin/qemu-aarch64 usr/bin/qemu-x86_64; }
 

@@ -218,6 +218,7 @@ const (
 	protocolViolation          = "08P01"
 	syntaxError                = "42601"
 	undefinedObject            = "42704"
+	duplicateCursor            = "42P03"
 	diskFull                   = "53100"
 	tooManyConnections         = "53300"
 	configurationLimitExceeded = "53400"

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,18 +36,31 @@ func SessionOf(conn *pgconn.PgConn) Session {
 }
 
 // configureSession makes sure that conn has a backend of its own, and that the settings of c are in effect there.
-// It sets nothing before it has ruled out a pooler, whose next client would inherit the settings.
+// It sets nothing before it has ruled out a pooler whose next client would inherit the settings. Pgpool-II is not such
+// a pooler, because it reuses a backend only for a client with the same startup packet.
 func configureSession(ctx context.Context, conn *pgconn.PgConn, c *pgconn.Config) error {
 	statements := identifyQuery
 	if parsesLiterals(conn) {
 		statements += "; " + finishDirectSQL(conn.PID(), c.RuntimeParams)
 	}
-	results, err := conn.Exec(ctx, statements).ReadAll()
-	if err != nil {
+	answer := conn.Exec(ctx, statements)
+	// A replication session cannot take the probe, but an SQL session precedes each. conn is busy unless Exec has failed.
+	probes := c.RuntimeParams["replication"] == "" && conn.IsBusy()
+	var probeErr error
+	if probes {
+		probeErr = sendPgpoolProbe(conn)
+	}
+	results, err := answer.ReadAll()
+	if err := cmp.Or(err, probeErr); err != nil {
 		return explainSettings(c, err, "identify the session")
 	}
 	if err := identify(conn, c.Host, results); err != nil {
 		return Wrap(err, "identify the session")
+	}
+	if probes {
+		if err := rejectPgpool(ctx, conn); err != nil {
+			return err
+		}
 	}
 	if len(results) > 1 && len(results[1].Rows) > 0 { // the usual case
 		return nil
@@ -128,7 +142,7 @@ func rejectPoolerHost(host string) error {
 // application_name from its startup packet: a pooler starts its backends without it, and sets it later if at all.
 func rejectPooler(ctx context.Context, conn *pgconn.PgConn, c *pgconn.Config) error {
 	session := SessionOf(conn)
-	if conn.PID() == session.PID { // a direct connection
+	if conn.PID() == session.PID { // a direct connection, because rejectPgpool has accepted it
 		return nil
 	}
 

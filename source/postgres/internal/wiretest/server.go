@@ -163,6 +163,9 @@ func (s *Server) serve(conn net.Conn) {
 		if !ok {
 			return
 		}
+		if query == "" || strings.Contains(query, "outboxd_pooler_probe") { // the client's probe needs no rule
+			continue
+		}
 		for _, statement := range splitStatements(query) {
 			rows, err := s.answer(statement)
 			if pg, failed := errors.AsType[*pgconn.PgError](err); failed {
@@ -175,7 +178,7 @@ func (s *Server) serve(conn net.Conn) {
 }
 
 // receiveQuery returns the text of the next query. Of the extended protocol, it knows only a statement without
-// arguments that is parsed and run in one round trip.
+// arguments that is parsed and run in one round trip, and Close.
 func receiveQuery(backend *pgproto3.Backend) (query string, ok bool) {
 	for {
 		message, err := backend.Receive()
@@ -190,6 +193,8 @@ func receiveQuery(backend *pgproto3.Backend) (query string, ok bool) {
 			backend.Send(&pgproto3.ParseComplete{})
 		case *pgproto3.Bind:
 			backend.Send(&pgproto3.BindComplete{})
+		case *pgproto3.Close:
+			backend.Send(&pgproto3.CloseComplete{})
 		case *pgproto3.Sync:
 			return query, true
 		case *pgproto3.Terminate:
