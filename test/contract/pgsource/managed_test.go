@@ -17,6 +17,9 @@ import (
 func TestManagedWALLevel(t *testing.T) {
 	t.Parallel()
 	const service = "postgres-replica"
+	if harness.AtLeast(t, service, "19") {
+		t.Skip("wal_level=replica is enough from Postgres 19 on")
+	}
 	harness.Exclusive(t, service)
 	want := map[string]string{
 		"Amazon RDS":                    "rds.logical_replication to 1 in a custom DB parameter group",

@@ -110,10 +110,14 @@ func TestMissingServerSettingsAreReported(t *testing.T) {
 		const service = "postgres-replica"
 		t.Parallel()
 		f := e2e.NewFixture(t, e2e.On(service))
-		e2e.RequireExit(t, f.Start(), 2, "server_setting", "wal_level", "logical")
+		failing := []string{"pg.slot"}
+		if !harness.AtLeast(t, service, "19") { // from then on, replica is enough
+			e2e.RequireExit(t, f.Start(), 2, "server_setting", "wal_level", "logical")
+			failing = []string{"pg.wal_level", "pg.slot"}
+		}
 		f.DB.SQL().SetMaxIdleConns(0) // a restart would break idle connections
 		f.Exec("ALTER SYSTEM SET max_replication_slots = 0")
-		for _, id := range []string{"pg.wal_level", "pg.slot"} {
+		for _, id := range failing {
 			f.Paste(e2e.ProblemIn(f.Run(2, "check"), id).Commands...)
 			harness.Ctl(t, "stop", service)
 			harness.Ctl(t, "start", service)

@@ -161,8 +161,10 @@ func (q *quickstart) prepareDatabase() {
 		q.exports = q.block(quickstartMySQL, "sh", 0)
 		return
 	}
-	q.send("shop", q.block(quickstartPostgres, "sql", 0))
-	restartServer(q.t, q.service)
+	if !harness.AtLeast(q.t, q.service, "19") {
+		q.send("shop", q.block(quickstartPostgres, "sql", 0))
+		restartServer(q.t, q.service)
+	}
 	q.send("shop", q.block(quickstartPostgres, "sql", 1))
 	q.exports = q.block(quickstartPostgres, "sh", 0)
 }

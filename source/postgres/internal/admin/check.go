@@ -61,7 +61,7 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 
 	// The remaining checks need a usable server and the resolved tables.
 	serverWarnings, err := c.Inspector.CheckServer(ctx, db)
-	results.Add("pg.wal_level", "logical", err)
+	results.Add("pg.wal_level", "it allows logical decoding", err)
 	if err != nil {
 		return results
 	}

@@ -30,6 +30,7 @@ import (
 const (
 	minVersion           = 140000 // the oldest supported one; the lease needs its idle_session_timeout
 	MinFailoverVersion   = 170000 // the first with failover slots
+	minOnDemandVersion   = 190000 // the first in which a logical slot turns decoding on
 	minVisibilityVersion = 140005 // before it, pg_xact_status reports a commit that is not visible yet
 )
 
@@ -99,7 +100,7 @@ func (in *Inspector) CheckServer(ctx context.Context, db *catalog.Conn) (warning
 			"the server is PostgreSQL %d, but failover slots require 17", settings.Version/10000)
 	case settings.InRecovery:
 		return nil, catalog.ErrStandby
-	case settings.WALLevel != "logical":
+	case !allowsDecoding(settings):
 		return nil, fault.New(fault.CodeServerSetting, fault.ExitConfig, nil,
 			fmt.Sprintf(`wal_level is %q, logical decoding needs "logical"`, settings.WALLevel),
 			db.Provider().SetAndRestart("wal_level", "logical"))
@@ -108,6 +109,16 @@ func (in *Inspector) CheckServer(ctx context.Context, db *catalog.Conn) (warning
 		return []preflight.Result{w}, err
 	}
 	return nil, nil
+}
+
+// allowsDecoding reports whether the server's wal_level allows a logical slot.
+//
+// From PostgreSQL 19 on, a server at the level replica logs what decoding needs for as long as it has a valid logical
+// slot, even a temporary one. No slot can miss a row that way. A transaction that was writing when the first slot was
+// created goes on without that logging, but every new slot starts only after such transactions have ended, and its
+// snapshot has their rows.
+func allowsDecoding(s catalog.Settings) bool {
+	return s.WALLevel == "logical" || (s.WALLevel == "replica" && s.Version >= minOnDemandVersion)
 }
 
 // LoadAndCheckTables sets the source's tables to the named tables and the tenants. It passes the definition of each
