@@ -13,7 +13,7 @@ import (
 //
 //	{"type":"struct","fields":[{"type":"double","optional":true,"field":"n"}],"optional":true,"name":"payload"
 //
-// It differs from Debezium's only where that drops data or fails:
+// It differs from Debezium 3.6's only where that drops data or fails:
 //   - Null members and empty arrays stay in the value, although the schema has no field for them. JsonConverter
 //     ignores such members when it reads.
 //   - Numbers keep the digits that a double would lose.

@@ -37,6 +37,7 @@ var expansions = []struct{ payload, schema, value string }{
 	{payload: ` {}`},
 	{payload: `{"a":[1,2.5]}`},
 	{payload: `{"a":[null]}`},
+	{payload: `{"a":[[],[1]]}`},
 	{payload: `[{"a":1},{"a":"x"}]`},
 	{payload: `{"a":1,"\u0061":2}`},
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -304,6 +305,30 @@ func TestEncodings(t *testing.T) {
 			want: []string{"OUTBOXD_COLUMN_AGGREGATE_ID=k", "OUTBOXD_HEADERS=id"}},
 		"Debezium 2 key": {options: options{smt + "table.field.event.payload.id": "k"}, want: []string{"OUTBOXD_COLUMN_AGGREGATE_ID=aggregateid"}, warns: reasons{smt + "table.field.event.payload.id": "no effect"}},
 	})
+}
+
+// Only a connector that expands JSON and sends schemas is told how later versions of Debezium differ.
+func TestNewerSchemasAreMentionedWhereTheyDiffer(t *testing.T) {
+	t.Parallel()
+	const expand, emptyArrays = smt + "table.expand.json.payload", smt + "table.json.payload.empty.array.behavior"
+	for name, c := range map[string]struct {
+		expanded, schemas       bool
+		behavior                string
+		ofArrays, ofEmptyArrays bool
+	}{
+		"schemas":         {true, true, "ignore", true, false},
+		"optional_string": {true, true, "optional_string", true, true},
+		"no schemas":      {true, false, "optional_string", false, false},
+		"not expanded":    {false, true, "optional_string", false, false},
+	} {
+		i := conversion{options: options{
+			expand: c.expanded, emptyArrays: c.behavior, "value.converter": "JsonConverter", "value.converter.schemas.enable": c.schemas,
+		}}.run(t)
+		warnings := fmt.Sprint(i.Warnings)
+		expect.Equal(t, name+": warns of Debezium 3.8", strings.Contains(warnings, "Debezium 3.8"), c.ofArrays)
+		expect.Equal(t, name+": warns of empty arrays", strings.Contains(warnings, emptyArrays), c.ofEmptyArrays)
+		expect.Equal(t, name+": notes on the ignored option", strings.Count(fmt.Sprint(i.Ignored), emptyArrays), 1)
+	}
 }
 
 func TestSlot(t *testing.T) {

@@ -126,7 +126,7 @@ func (m *mapping) ignoreUnneededOptions() {
 	for _, n := range []Note{
 		{"plugin.version", "applies only to Kafka Connect"},
 		{"table.json.payload.null.behavior", "outboxd publishes the payload unchanged, including null members"},
-		{"table.json.payload.empty.array.behavior", "outboxd publishes the payload unchanged, including empty arrays"},
+		{emptyArraysOption, "outboxd publishes the payload unchanged, including empty arrays"},
 		{"tracing.operation.name", "outboxd propagates the trace context but creates no spans"},
 		{"tracing.with.context.field.only", "outboxd propagates the trace context but creates no spans"},
 	} {
@@ -219,6 +219,9 @@ func (m *mapping) importExpandJSON() {
 	case "connect-json", "connect-json-schema", "": // the operator fills in a refused format
 		m.setEvent("EXPAND_JSON", "true", option)
 		m.warn(option, "the JSON may differ: outboxd keeps the null members, empty arrays and digits that Debezium drops and, without schemas, the stored text's spacing")
+		if m.valueFormat == "connect-json-schema" {
+			m.warnOfNewerSchemas(option)
+		}
 		adjust := m.routerPrefix + "field.name.adjustment.mode"
 		if mode := m.takeChoice(adjust, "none", "avro", "avro_unicode"); mode != "none" {
 			m.rejectf(adjust, "renames the payload's members, which outboxd does not do: if they are all valid Avro names, pass %s", setFlag(adjust, "none"))
@@ -231,6 +234,17 @@ func (m *mapping) importExpandJSON() {
 			setFlag(option, "false"))
 	}
 }
+
+// warnOfNewerSchemas reports where later versions of Debezium infer other schemas than outboxd, which follows 3.6.
+func (m *mapping) warnOfNewerSchemas(expandOption string) {
+	m.warn(expandOption, "the schema may differ from Debezium 3.8's: outboxd does not mark the elements of an array optional if they are objects with different members, and sends a payload with an array such as [[], [1]] as a string")
+	option := m.routerPrefix + emptyArraysOption
+	if behavior, _ := m.lookup(option); strings.EqualFold(strings.TrimSpace(behavior), "optional_string") {
+		m.warn(option, "outboxd keeps an empty array in the value, but the schema has no field for it, so a consumer that reads with JsonConverter does not get it")
+	}
+}
+
+const emptyArraysOption = "table.json.payload.empty.array.behavior"
 
 const placementOption = "table.fields.additional.placement"
 
