@@ -22,7 +22,7 @@ func newSetupCommand(p *process) *cobra.Command {
 		Use:   "setup",
 		Short: "Create the missing database objects and topics",
 		Example: `  outboxd setup --dry-run
-  outboxd setup --start now --topics outbox.event.order,outbox.event.invoice`,
+  outboxd setup --start now:YYYY-MM-DD --topics outbox.event.order,outbox.event.invoice`,
 		PreRunE: func(*cobra.Command, []string) error {
 			if o.Start == "" {
 				return nil

@@ -155,7 +155,10 @@ func TestStreamLeavesWhenItBecomesSynchronousStandby(t *testing.T) {
 	_, err := s.Open(t.Context(), at)
 	f := fault.As(err)
 	if f == nil || strings.Contains(f.Fix.String(), "ALTER SYSTEM") || !strings.Contains(f.Fix.String(), "OUTBOXD_POSTGRES_WAIT_FOR_STANDBY") { // that would override Patroni
-		t.Errorf("the next stream: %+v", err)
+		t.Fatalf("the next stream: %+v", err)
+	}
+	if fix := f.Fix.String(); !strings.Contains(fix, "GRANT pg_read_all_stats") {
+		t.Errorf("the fix omits the setting's grant: %s", fix)
 	}
 }
 

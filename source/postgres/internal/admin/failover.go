@@ -25,7 +25,7 @@ func (c *Checker) checkFailover(ctx context.Context, db *catalog.Conn) (results 
 		return append(results, preflight.Failed(failoverCheck, err))
 	}
 	results = append(results, state.slotWarnings()...)
-	return append(results, state.commitWarnings()...)
+	return append(results, state.commitWarnings(db.GrantStandbyProgressSQL())...)
 }
 
 // failoverState is what decides the outcome of a failover.
@@ -94,7 +94,8 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 
 // commitWarnings reports that a failover could undo published events. It is silent unless the operator seems to expect
 // one: outboxd waits for a standby, or there is a standby that would have the slot after its promotion.
-func (f failoverState) commitWarnings() []preflight.Result {
+// grant is the statement that waiting for a standby needs.
+func (f failoverState) commitWarnings(grant string) []preflight.Result {
 	hasCandidate := f.standbys.Connected > 0 && (f.patroni || f.standbys.HaveSlots)
 	expectsFailover := f.waitForStandby || hasCandidate
 	serverWaits := f.objects.Failover && f.standbys.Awaited // it sends a commit only once a standby has it
@@ -113,7 +114,8 @@ func (f failoverState) commitWarnings() []preflight.Result {
 	case !f.waitForStandby:
 		return []preflight.Result{preflight.Warn(failoverCheck,
 			"events are published before the synchronous standby has them, so a failover can undo a published event",
-			fault.Do("Set OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true."))}
+			fault.Do("Set OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true."),
+			fault.SQL("That needs this privilege:", grant))}
 	}
 	return nil
 }

@@ -72,7 +72,12 @@ func (c *Conn) RequireStandbyProgress(ctx context.Context) error {
 	}
 	return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil,
 		fmt.Sprintf("OUTBOXD_POSTGRES_WAIT_FOR_STANDBY is set, but role %q may not see the standbys' progress", c.Role()),
-		fault.SQL("", "GRANT pg_read_all_stats TO "+pgsql.Quote(c.Role())))
+		fault.SQL("", c.GrantStandbyProgressSQL()))
+}
+
+// GrantStandbyProgressSQL returns the statement that satisfies RequireStandbyProgress.
+func (c *Conn) GrantStandbyProgressSQL() string {
+	return "GRANT pg_read_all_stats TO " + pgsql.Quote(c.Role())
 }
 
 // Standbys is what any role can learn about a primary's standbys.

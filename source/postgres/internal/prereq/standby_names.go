@@ -48,7 +48,8 @@ func (n StandbyNames) RequireUnmatched(ctx context.Context, db *catalog.Conn) er
 		fault.Detail("If outboxd read the log, the server could acknowledge commits that no real standby has."),
 		fault.Risk("Nothing is lost: outboxd waits, and reads the log once the setting no longer matches it."),
 		fix,
-		fault.Do("Or set OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true, with which outboxd confirms only what a real standby has."))
+		fault.Do("Or set OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true, with which outboxd confirms only what a real standby has. That needs `%s`.",
+			db.GrantStandbyProgressSQL()))
 }
 
 // standbyMatchCause makes an instance wait instead of exiting, because Patroni sets * only while it has no standby.
