@@ -55,6 +55,8 @@ type Checkpoint struct {
 	Columns string
 	// SavedAt distinguishes two saves and is shown to the operator.
 	SavedAt time.Time
+
+	signature signature // see SavedBy
 }
 
 // Intent reports whether c records only the intent of a first start: the start began, but has no position yet.

@@ -308,6 +308,7 @@ func testLedger(t *testing.T, p Place) {
 		want.Tally = strings.Repeat("tally", i%3) // differs from the previous one, and is sometimes empty
 		want.Offsets = strings.Repeat("offsets", i%2)
 		want.Columns = strings.Repeat("columns", (i+1)%2)
+		want.Sign(checkpoint.Instance{Host: strings.Repeat("host", i%3), Address: ":8080", Session: "7"})
 		save(t, writer, want)
 
 		for _, reader := range []checkpoint.Store{lastingReader, open(t, p, name)} {
@@ -320,6 +321,9 @@ func testLedger(t *testing.T, p Place) {
 			}
 			if got.Offsets != want.Offsets {
 				t.Fatalf("save %d: got offsets %q, want %q", i, got.Offsets, want.Offsets)
+			}
+			if got.SavedBy() != want.SavedBy() {
+				t.Fatalf("save %d: got the instance %+v, want %+v", i, got.SavedBy(), want.SavedBy())
 			}
 			if got.Columns != want.Columns {
 				t.Fatalf("save %d: got columns %q, want %q", i, got.Columns, want.Columns)

@@ -35,9 +35,11 @@ type content struct {
 	Tally          string `json:"tally,omitempty"`
 	Offsets        string `json:"offsets,omitempty"`
 	Columns        string `json:"columns,omitempty"`
+
+	SavedBy checkpoint.Instance `json:"saved_by,omitzero"`
 }
 
-// sum returns the checksum of every field except Skipped, the ledger, the tally, the offsets and the columns.
+// sum returns the checksum of every field before Checksum, except Skipped.
 func (c *content) sum(quote storeformat.Quoter) string {
 	sum := storeformat.NewChecksum(c.Version, c.Name, c.Position, c.SavedAt)
 	sum.AddOptional(quote, c.Done, c.Refused, c.Paused)
@@ -66,6 +68,7 @@ func encode(c checkpoint.Checkpoint) ([]byte, error) {
 		Tally:          c.Tally,
 		Offsets:        c.Offsets,
 		Columns:        c.Columns,
+		SavedBy:        c.SavedBy(),
 	}
 	if c.Done != (checkpoint.Done{}) {
 		stored.Done = (*storeformat.Done)(&c.Done)
@@ -116,6 +119,7 @@ func decode(data []byte) (checkpoint.Checkpoint, error) {
 		Offsets:  stored.Offsets,
 		Columns:  stored.Columns,
 	}
+	c.Sign(stored.SavedBy)
 	if stored.Done != nil {
 		c.Done = checkpoint.Done(*stored.Done)
 	}

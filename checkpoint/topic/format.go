@@ -63,6 +63,8 @@ type recordValue struct {
 	Tally          string `json:"tally,omitempty"`           // it has its own checksum
 	Offsets        string `json:"offsets,omitempty"`         // and so have they
 	Columns        string `json:"columns,omitempty"`         // and they
+
+	SavedBy checkpoint.Instance `json:"saved_by,omitzero"`
 }
 
 // newRecordValue returns a value with the fields that every kind of record has.
@@ -70,7 +72,7 @@ func newRecordValue(kind, name string, savedAt time.Time) recordValue {
 	return recordValue{Version: version, Kind: kind, Name: name, SavedAt: storeformat.Time(savedAt)}
 }
 
-// checksum returns the checksum of every field except Skipped, the ledger, the tally and the offsets.
+// checksum returns the checksum of every field before Checksum, except Skipped.
 func (v *recordValue) checksum(quote storeformat.Quoter) string {
 	sum := storeformat.NewChecksum(v.Version, v.Kind, v.Name, v.Position, v.SavedAt)
 	sum.AddOptional(quote, v.Done, v.Refused, v.Paused)
@@ -113,6 +115,7 @@ func encodeWithCount(kind string, c checkpoint.Checkpoint, entries int) (recordK
 	v.Tally = c.Tally
 	v.Offsets = c.Offsets
 	v.Columns = c.Columns
+	v.SavedBy = c.SavedBy()
 	v.LedgerChecksum = checkpoint.LedgerChecksum(c.Ledger)
 	if separateLedger(&c) == "" {
 		v.Ledger = c.Ledger
@@ -185,6 +188,7 @@ func (v *recordValue) checkpoint() (checkpoint.Checkpoint, error) {
 		Offsets:  v.Offsets,
 		Columns:  v.Columns,
 	}
+	c.Sign(v.SavedBy)
 	if v.Done != nil {
 		c.Done = checkpoint.Done(*v.Done)
 	}

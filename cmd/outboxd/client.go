@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/server/control"
 )
@@ -30,6 +31,14 @@ const (
 
 // errNoInstance means that nothing accepts connections at OUTBOXD_HTTP_ADDR.
 var errNoInstance = errors.New("connection failed")
+
+// standbyFault marks the refusal of a standby that knows the active instance.
+type standbyFault struct {
+	error
+	active *pipeline.ActiveInstance
+}
+
+func (e standbyFault) Unwrap() error { return e.error }
 
 // client sends HTTP requests to the running instance that has the same configuration. An action is an operation that
 // the instance serves at /actions/NAME, such as a pause.
@@ -103,6 +112,8 @@ func (r response) failure() error {
 	case r.code == http.StatusForbidden: // commands are disabled, or the host name is not listed
 		return fault.New(fault.CodeConfig, fault.ExitConfig, reason, denied,
 			fault.Do("Set the variable that the cause names, and restart the instance."))
+	case failure.Code != "" && failure.Active != nil:
+		return standbyFault{failure.Fault(), failure.Active}
 	case failure.Code != "":
 		return failure.Fault()
 	case r.code == http.StatusNotFound: // from another version, or from a program whose errors look alike

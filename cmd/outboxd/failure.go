@@ -100,17 +100,21 @@ func isOwnCommand(line string) bool {
 	return strings.HasPrefix(line, "outboxd ") || (strings.HasPrefix(line, config.Prefix) && strings.Contains(line, " outboxd "))
 }
 
-// completeFix puts the command line into the fix of a creation.OrderConflict, which asks for the same command to be run
-// with another setting. The code that detects the conflict does not know the command line.
+// completeFix puts the command line into a fix that asks for the same command to be run with another setting, or on
+// another host. The code that finds the fault does not know the command line.
 func completeFix(err error, args []string) {
-	conflict, ok := errors.AsType[*creation.OrderConflict](err)
 	f := fault.As(err)
-	if !ok || f == nil {
+	if f == nil {
 		return
 	}
 	line := "outboxd"
 	for _, arg := range args {
 		line += " " + cmdline.ShellWord(arg)
 	}
-	f.SetFix(conflict.Fix(line))
+	if conflict, ok := errors.AsType[*creation.OrderConflict](err); ok {
+		f.SetFix(conflict.Fix(line))
+	}
+	if standby, ok := errors.AsType[standbyFault](err); ok {
+		f.SetFix(fault.Run("Nothing was done. Run this "+standby.active.Place()+":", standby.active.Command(line)))
+	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -33,9 +34,10 @@ state of each checkpoint. Only the Kafka settings are required.
 It reads outboxd.checkpoints, every outboxd.checkpoints.NAME, and the topic in
 OUTBOXD_CHECKPOINT. If one is unreadable, it lists the others and then fails.
 
-AGE is the time since the last save. A connector saves only when its position
-changes, so an old checkpoint means either a stopped connector or an idle
-database. "outboxd status" shows whether an instance is running.`,
+SAVED BY is the host and address of the instance that saved last, or "-" if a
+command or an earlier release did. AGE is the time since that save. A connector
+saves only when its position changes, so an old checkpoint means a stopped
+connector, a pause or an idle database. "outboxd status" on that host tells which.`,
 		Example: `  OUTBOXD_KAFKA_BROKERS=host:9092 outboxd list
   outboxd list --topic billing.checkpoints --json`,
 		RunE: p.withLoader(config.LoadKafka, func(ctx context.Context, _ string) error { return p.list(ctx, topics) }),
@@ -83,19 +85,21 @@ type listResult struct {
 
 // listedConnector is one line of the list. It shares JSON keys with `checkpoint show` where the meaning is the same.
 type listedConnector struct {
-	Name          string              `json:"name"`
-	Topic         string              `json:"topic"`
-	Position      source.Position     `json:"position"`
-	PositionText  string              `json:"positionText"`
-	SavedAt       *time.Time          `json:"savedAt"`
-	AgeSeconds    *int64              `json:"ageSeconds"`
-	Intent        bool                `json:"intent"`
-	Unfinished    *string             `json:"unfinished"` // names an unfinished recovery, teardown or cutover
-	Paused        *checkpoint.Paused  `json:"paused"`
-	Refused       *checkpoint.Refused `json:"refused"`
-	ParkedEntries int                 `json:"parkedEntries"`
-	ParkedEvents  int                 `json:"parkedEvents"`
-	Code          string              `json:"code,omitempty"` // the error code of a lost or unreadable checkpoint
+	Name           string              `json:"name"`
+	Topic          string              `json:"topic"`
+	Position       source.Position     `json:"position"`
+	PositionText   string              `json:"positionText"`
+	SavedAt        *time.Time          `json:"savedAt"`
+	SavedByHost    string              `json:"savedByHost,omitempty"`
+	SavedByAddress string              `json:"savedByAddress,omitempty"`
+	AgeSeconds     *int64              `json:"ageSeconds"`
+	Intent         bool                `json:"intent"`
+	Unfinished     *string             `json:"unfinished"` // names an unfinished recovery, teardown or cutover
+	Paused         *checkpoint.Paused  `json:"paused"`
+	Refused        *checkpoint.Refused `json:"refused"`
+	ParkedEntries  int                 `json:"parkedEntries"`
+	ParkedEvents   int                 `json:"parkedEvents"`
+	Code           string              `json:"code,omitempty"` // the error code of a lost or unreadable checkpoint
 }
 
 func newListResult(listings []ops.TopicListing, now time.Time) listResult {
@@ -129,6 +133,9 @@ func newListedConnector(s topic.Summary, topicName string, now time.Time) listed
 		ParkedEvents:  s.ParkedEvents,
 		SavedAt:       &c.SavedAt,
 		AgeSeconds:    &age,
+
+		SavedByHost:    c.SavedBy().Host,
+		SavedByAddress: c.SavedBy().Address,
 	}
 	if c.Position.Unfinished() != nil {
 		l.Unfinished = new(c.Position.Kind())
@@ -148,12 +155,16 @@ func (r listResult) String() string {
 
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "NAME\tTOPIC\tAGE\tSTATE\tPOSITION")
+	fmt.Fprintln(w, "NAME\tTOPIC\tSAVED BY\tAGE\tSTATE\tPOSITION")
 	for _, c := range r.Connectors {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
-			tableCell(c.Name), c.Topic, c.age(), tableCell(c.state()), tableCell(c.PositionText))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n",
+			tableCell(c.Name), c.Topic, c.savedBy(), c.age(), tableCell(c.state()), tableCell(c.PositionText))
 	}
 	_ = w.Flush() // a strings.Builder does not fail
+	if slices.ContainsFunc(r.Connectors, listedConnector.mayBeStopped) {
+		b.WriteString("\n" + display.Wrap("A connector that has not saved for minutes is stopped, or its database is idle.") +
+			display.Format(fault.Run("To see which, run this on the host that saved last:", "outboxd status").Fix))
+	}
 	return b.String()
 }
 
@@ -163,6 +174,19 @@ func tableCell(s string) string {
 		return strconv.Quote(s)
 	}
 	return cmp.Or(s, "-")
+}
+
+func (c listedConnector) savedBy() string {
+	if c.SavedByAddress == "" {
+		return tableCell(c.SavedByHost)
+	}
+	return c.SavedByHost + " (" + c.SavedByAddress + ")"
+}
+
+// mayBeStopped reports whether nothing explains an old checkpoint. While the database's log grows, a running connector
+// saves at least once a minute.
+func (c listedConnector) mayBeStopped() bool {
+	return c.AgeSeconds != nil && *c.AgeSeconds >= 2*60 && c.Paused == nil
 }
 
 func (c listedConnector) age() string {

@@ -19,6 +19,7 @@ func TestListTable(t *testing.T) {
 	}
 	paused := saved("b", "2", 3*time.Hour)
 	paused.Checkpoint.Paused = &checkpoint.Paused{}
+	paused.Checkpoint.Sign(checkpoint.Instance{Host: "web-2", Address: ":8080"})
 	paused.ParkedEntries = 2
 	paused.ParkedEvents = 5
 	rejected := saved("c", "3", 50*time.Hour)
@@ -40,13 +41,17 @@ func TestListTable(t *testing.T) {
 		},
 		{Topic: "two", Connectors: []topic.Summary{saved("a", "1", -time.Minute)}},
 	}, now).String()
-	want := `NAME    TOPIC  AGE   STATE                    POSITION
-a       two    0s    -                        1
-b       one    3h    paused, 5 events parked  2
-c       one    2d    event rejected           3
-d       one    5m    first start unfinished   -
-e       one    119s  recovery unfinished      -
-"f\nx"  one    -     position_lost            -
+	want := `NAME    TOPIC  SAVED BY       AGE   STATE                    POSITION
+a       two    -              0s    -                        1
+b       one    web-2 (:8080)  3h    paused, 5 events parked  2
+c       one    -              2d    event rejected           3
+d       one    -              5m    first start unfinished   -
+e       one    -              119s  recovery unfinished      -
+"f\nx"  one    -              -     position_lost            -
+
+A connector that has not saved for minutes is stopped, or its database is idle.
+To see which, run this on the host that saved last:
+  outboxd status
 `
 	if got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)

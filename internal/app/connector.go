@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -135,6 +136,8 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	cfg.Route = recent.Watch(cfg.Route)
 	cfg.Published = watcher.Published
 	cfg.Inspect = conn.inspect
+	host, _ := os.Hostname() // without one, standbys describe this instance as the database sees it
+	cfg.Instance = checkpoint.Instance{Host: host, Address: c.HTTPAddr}
 	if !c.PublishesReusedIDs() {
 		cfg.IDs = &reusedids.Guard{Config: c, Counter: p.IDCounter}
 	}
@@ -328,6 +331,7 @@ func (conn *Connector) inspect(ctx context.Context) (database.TableChanges, erro
 	store := p.NewStore(zap.NewNop())
 	defer func() { _ = store.Close() }() // it was only read
 	saved, err := command.LoadCommitted(ctx, store)
+	conn.engine.NoteSaver(saved.SavedBy())
 	switch {
 	case errors.Is(err, checkpoint.ErrNone):
 		return database.TableChanges{}, pipeline.NoPositionError(fmt.Sprintf("there is no checkpoint in %s, which all instances must share", p.Checkpoint))

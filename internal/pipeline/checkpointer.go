@@ -39,6 +39,7 @@ type checkpointer struct {
 	skipped      skipLog
 	recorder     *evidence.Recorder // the rows that were left unpublished, and a count of those that were read
 
+	self        checkpoint.Instance     // signs the saves under the current lease
 	leased      leasedStore             // the store, under the current lease
 	settled     cursor                  // where the next stream starts; not updated during a session
 	last        checkpoint.Checkpoint   // last saved or loaded
@@ -50,6 +51,9 @@ type checkpointer struct {
 func (k *checkpointer) isExactlyOnce() bool { return k.transactions != nil }
 
 func (k *checkpointer) saved() cursor { return cursorOf(k.last) }
+
+// isSigned reports whether the stored checkpoint has the signature of this instance and its current lease.
+func (k *checkpointer) isSigned() bool { return k.self.Host == "" || k.last.IsSignedBy(k.self) }
 
 // dirty reports whether there is anything to save.
 func (k *checkpointer) dirty() bool { return k.settled != k.saved() || k.parkedChanged() }
@@ -67,7 +71,7 @@ func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
 	k.recorder.Load(c, c.Equal(k.last))
 	k.last = c
 	k.settled = cursorOf(c)
-	k.needsResave = !k.isExactlyOnce() // exactly-once delivery needs none; see adoptIfOwn
+	k.needsResave = true
 	k.parked.Reset(c.Parked)
 	k.skipped.reset(c.Skipped)
 	k.status.update(func(s *Status) {
@@ -152,6 +156,7 @@ func (k *checkpointer) build(at cursor, parked []checkpoint.Parked) checkpoint.C
 		Skipped:  k.skipped.list(),
 		SavedAt:  time.Now().UTC(),
 	}
+	c.Sign(k.self)
 	k.recorder.SaveTo(&c)
 	// Nothing else may show the reuse again, so idle progress must not forget it.
 	if k.last.Refused.HasReusedID() && c.Tally == k.last.Tally {
@@ -220,7 +225,7 @@ func (k *checkpointer) recordSaved(c checkpoint.Checkpoint) {
 // this instance was active even if it saves nothing else. It runs after the stream is open, because a failed start must
 // not overwrite the time of the last real save.
 func (k *checkpointer) resave(ctx context.Context, lease database.Lease) error {
-	if !k.needsResave {
+	if k.isExactlyOnce() || !k.needsResave && k.isSigned() { // for the former, see adoptIfOwn and signSoon
 		return nil
 	}
 	if !lease.Valid() {
@@ -228,6 +233,7 @@ func (k *checkpointer) resave(ctx context.Context, lease database.Lease) error {
 	}
 	c := k.last
 	c.SavedAt = time.Now().UTC()
+	c.Sign(k.self)
 	k.inDoubt = append(k.inDoubt, c)
 	if err := k.writeOrAbandon(ctx, c); err != nil {
 		return err

@@ -197,9 +197,9 @@ func askHolder(holder string) fault.Advice {
 func notActive(s *Status) error {
 	switch {
 	case s.State == Standby:
-		return wrongState(nil, "this instance is a standby", askHolder(s.Holder))
+		return refuseAsStandby(s)
 	case s.State == Draining && s.Lending:
-		return wrongState(nil, "this instance is lending its lease", afterRecovery)
+		return wrongState(nil, "this instance is handing over to `outboxd recover`", afterRecovery)
 	case s.State == Recovering:
 		return wrongState(nil, "this instance is recovering a lost position",
 			fault.Do("Try again when `outboxd status` shows it active."))

@@ -18,8 +18,10 @@ import (
 
 // Config configures an Engine. Schemas, DeadLetters, Transactions and Hooks are optional.
 type Config struct {
-	Name   string // of the connector
-	Source database.Source
+	Name string // of the connector
+	// Instance is the host and the address with which the engine signs its saves. If it is zero, they are not signed.
+	Instance checkpoint.Instance
+	Source   database.Source
 	// Positions are those of Source. They are nil for the source of a recovery, whose positions are not the database's.
 	Positions database.Positions
 	// Standstill is that of database.MySQL. It may be nil.

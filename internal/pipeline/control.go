@@ -35,6 +35,7 @@ func (s *supervisor) executeControl(ctx context.Context) error {
 	}
 	s.startupComplete = true // StartTimeout does not apply to a paused engine
 	s.states.pause(*pause)
+	s.signPaused(ctx)
 	return errPaused
 }
 

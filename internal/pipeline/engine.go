@@ -51,6 +51,10 @@ func New(c Config) *Engine {
 	})
 	inspector := newInspector(c.Inspect)
 	inspector.standby = standbyCheck{check: c.CheckStandby, log: c.Log}
+	inspector.awaitsSignature = func() bool {
+		s := e.status.current()
+		return c.Instance.Host != "" && s.State == Standby && s.Active == nil && !database.IsBorrower(s.Holder)
+	}
 	e.status.recorder = recorder
 	e.status.tenants = c.tenants()
 	e.status.capture = c.Positions
@@ -127,6 +131,15 @@ func (e *Engine) Status() Status {
 	cmd := e.commands.pendingControl()
 	s.PausePending = cmd != nil && cmd.kind == cmdPause
 	return s
+}
+
+// NoteSaver tells a standby who has signed the checkpoint that Config.Inspect has loaded.
+func (e *Engine) NoteSaver(saver checkpoint.Instance) {
+	e.status.update(func(s *Status) {
+		if s.Active == nil { // once it is known, it stays so until the holder changes
+			s.Active = findActive(e.Instance, saver, s.Holder)
+		}
+	})
 }
 
 // Offer implements database.StreamOptions.Offer.

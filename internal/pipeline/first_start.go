@@ -87,6 +87,7 @@ func (s *supervisor) saveIntent(ctx context.Context) error {
 		return errLeaseLost
 	}
 	intent := checkpoint.Checkpoint{Name: s.cfg.Name, SavedAt: time.Now().UTC()}
+	intent.Sign(s.checkpoints.self)
 	if err := s.checkpoints.leased.save(ctx, intent); err != nil {
 		return fmt.Errorf("save intent: %w", err)
 	}

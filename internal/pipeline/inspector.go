@@ -23,6 +23,10 @@ const (
 // a slot can be lost, or a table removed, while the same instance stays active.
 const reinspectionInterval = 30 * time.Second
 
+// signaturePatience is for how long a standby looks often for the signature of a new holder of the lease. It is limited
+// because a holder may never sign.
+const signaturePatience = 10 * time.Second
+
 var errNotInspected = errors.New("the checkpoint has not been read yet")
 
 // inspector finds out whether the configured tables are captured while this instance is not reading the log itself: as
@@ -37,7 +41,9 @@ var errNotInspected = errors.New("the checkpoint has not been read yet")
 type inspector struct {
 	inspect   func(context.Context) (database.TableChanges, error) // nil: nothing is inspected
 	requested chan struct{}                                        // tells run to begin a series of inspections
-	standby   standbyCheck                                         // follows each inspection of a standby
+	// awaitsSignature reports whether this is a standby that cannot name the active instance yet. It may be nil.
+	awaitsSignature func() bool
+	standby         standbyCheck // follows each inspection of a standby
 
 	mu     sync.Mutex
 	cancel context.CancelFunc // of the current series; may be nil
@@ -85,12 +91,6 @@ func (in *inspector) start() {
 	in.stopLocked()
 	in.wanted = true
 	signal(in.requested)
-}
-
-// restart discards the last result and begins a new series of inspections.
-func (in *inspector) restart() {
-	in.assume(nil, errNotInspected)
-	in.start()
 }
 
 func (in *inspector) stop() {
@@ -174,6 +174,7 @@ func (in *inspector) inspectRepeatedly(ctx context.Context) {
 	}
 
 	delay := retry.NewBackoff(minInspectionDelay, maxInspectionDelay)
+	seriesBegan := time.Now()
 	for {
 		began := time.Now()
 		changes, err := in.inspect(ctx)
@@ -189,7 +190,8 @@ func (in *inspector) inspectRepeatedly(ctx context.Context) {
 		in.standby.runIfDue(ctx, len(changes.Added) > 0)
 
 		pause := reinspectionInterval
-		if !captured || in.standby.result() != nil {
+		maySign := time.Since(seriesBegan) < signaturePatience && in.awaitsSignature != nil && in.awaitsSignature()
+		if !captured || in.standby.result() != nil || maySign {
 			pause = delay.Next()
 		}
 		if retry.Sleep(ctx, pause) != nil {

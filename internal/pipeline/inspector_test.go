@@ -24,9 +24,11 @@ func TestInspectionFollowsTheHolderAndThePosition(t *testing.T) {
 				t.Errorf("%s: %v, want %v", label, err, want)
 			}
 		}
-		in.restart()
+		in.assume(nil, errNotInspected)
+		in.start()
 		expect("at first", errNotInspected)
-		in.restart()
+		in.assume(nil, errNotInspected)
+		in.start()
 		results <- nil
 		expect("after a result from the time of the previous holder", errNotInspected)
 		noSlot := errors.New("no slot")

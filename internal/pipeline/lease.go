@@ -24,6 +24,8 @@ func (s *supervisor) acquireLease(ctx context.Context) error {
 	}
 	s.lease = lease
 	s.leasedAt = time.Now()
+	s.checkpoints.self = s.cfg.Instance
+	s.checkpoints.self.Session = lease.Session()
 	s.checkpoints.leased = newLeasedStore(s.cfg, lease)
 	wasStandby := s.status.current().State == Standby
 	s.states.enter(Starting, s.status.current().Err) // the status keeps showing the last error

@@ -340,7 +340,7 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 	if !h.stoppedBeforeAt(event) {
 		h.cfg.Hooks.Rejected(event.Reason)
 	}
-	fix := fault.Join(refusal.FullAdvice(), fault.Run("To skip the event, so that it is never published:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
+	fix := fault.Join(refusal.FullAdvice(), fault.Run("If you cannot fix the cause, skip the event, so that it is never published:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
 	if event.ID == "" {
 		return fault.New(fault.CodeEventRefused, fault.ExitRefused, cause, fmt.Sprintf("row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table), fix)
 	}

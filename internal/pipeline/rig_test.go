@@ -65,7 +65,7 @@ func newExactlyOnceRig(t *testing.T) *rig {
 	r.transactions = &Transactions{
 		Interval: 100 * time.Millisecond, Timeout: 15 * time.Second,
 		Records: func(c checkpoint.Checkpoint) []sink.Message {
-			value, err := json.Marshal(c)
+			value, err := json.Marshal(committed{c, c.SavedBy()})
 			if err != nil {
 				t.Error(err)
 			}
@@ -179,13 +179,20 @@ func (r *rig) sink() *sinktest.Fake {
 
 func (r *rig) state() State { return r.engine.Status().State }
 
+// committed is the value of a checkpoint's record.
+type committed struct {
+	checkpoint.Checkpoint
+	By checkpoint.Instance
+}
+
 // storeCommitted saves the checkpoint record of a committed transaction.
 func (r *rig) storeCommitted(record sink.Message) {
-	var c checkpoint.Checkpoint
+	var c committed
 	if err := json.Unmarshal(record.Value, &c); err != nil {
 		r.t.Error(err)
 	}
-	if err := r.store.Save(r.t.Context(), c); err != nil {
+	c.Sign(c.By)
+	if err := r.store.Save(r.t.Context(), c.Checkpoint); err != nil {
 		r.t.Error(err)
 	}
 }

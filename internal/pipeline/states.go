@@ -47,7 +47,7 @@ func (m *stateMachine) enter(state State, err error) {
 	m.status.update(func(s *Status) {
 		s.setState(state)
 		s.Err = err
-		s.Holder = ""
+		s.Holder, s.Active = "", nil
 	})
 	m.inspector.standby.disable() // only now, or a standby could seem to have passed
 	m.commands.stateChanged()
@@ -119,15 +119,16 @@ func (m *stateMachine) pause(p checkpoint.Paused) {
 func (m *stateMachine) standBy(holder string, wasLastActive bool) {
 	borrowed := database.IsBorrower(holder)
 	m.inspector.standby.enable(borrowed, wasLastActive)
-	m.inspector.restart()
+	m.inspector.assume(nil, errNotInspected)
 	m.status.update(func(s *Status) {
 		s.setState(Standby)
-		s.Holder = holder
+		s.Holder, s.Active = holder, nil
 		s.CheckpointKnown = false
 		s.Err = nil
 		s.Paused = nil
 		s.StoppedAt = nil
 	})
+	m.inspector.start() // only now, so that its first inspection can find the holder's signature
 	why := "another instance is active"
 	if borrowed {
 		why = "a recovery has borrowed the lease"

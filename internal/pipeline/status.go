@@ -22,6 +22,8 @@ type Status struct {
 	Lending bool      // Draining: for a command that borrows the lease
 	Err     error     // why the last session ended; nil once the engine is active again
 
+	Active *ActiveInstance // Standby: where Holder is, or nil if that is not known; must not be modified
+
 	ErrFromDatabase bool      // Err concerns the source or the lease
 	InactiveSince   time.Time // Starting, Waiting: when the first of the attempts began
 

@@ -197,6 +197,7 @@ func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
 			State:           s.State,
 			Since:           s.Since,
 			Holder:          s.Holder,
+			Active:          s.Active,
 			Recoveries:      s.Recoveries,
 			Uncaptured:      s.Uncaptured,
 			PositionErr:     s.PositionErr,

@@ -217,7 +217,9 @@ func (s *supervisor) runSession(ctx, attempt context.Context) (progressed bool, 
 	s.startupComplete = true
 	s.expectFirstStart = false
 	began := time.Now()
+	stopSigning := s.signSoon(session)
 	err = session.run(ctx, attempt)
+	stopSigning()
 	if time.Since(began) > stableSession {
 		s.resetRetryDelays()
 	}

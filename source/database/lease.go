@@ -14,6 +14,8 @@ type Lease interface {
 	Valid() bool
 	// LossCause says why the lease was found to be invalid, or returns nil if that is unknown.
 	LossCause() error
+	// Session returns the id of the database session that holds the lease; see HasSession.
+	Session() string
 	// Release gives up the lease. It returns no later than when ctx ends.
 	Release(ctx context.Context) error
 
@@ -51,3 +53,10 @@ const Borrower = "`outboxd recover`"
 
 // IsBorrower reports whether the holder that Source.Acquire has named is a command that gives the signal Borrowing.
 func IsBorrower(holder string) bool { return strings.HasPrefix(holder, Borrower) }
+
+// HasSession reports whether the holder that Source.Acquire has named is the one whose Lease.Session is session. In a
+// multi-primary cluster, the name of the holder's node follows the id.
+func HasSession(holder, session string) bool {
+	_, id, _ := strings.Cut(holder, " (database session ")
+	return session != "" && (id == session+")" || strings.HasPrefix(id, session+" on "))
+}

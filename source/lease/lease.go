@@ -45,7 +45,7 @@ var (
 	IdleTimeout = Validity + HeartbeatInterval
 )
 
-// watchTime is the longest that a standby polls between two attempts, and so for how long it may name a former holder.
+// watchTime is the longest that a standby polls between two attempts.
 var watchTime = timers.Choose(30*time.Second, time.Second)
 
 const (
@@ -64,6 +64,8 @@ const (
 // Session is a database connection that can hold the lock. Its methods are never called concurrently.
 type Session interface {
 	Signaler
+	// ID returns the id by which the server shows this session to others.
+	ID() string
 	// TryLock tries once to take the lock, without waiting on the server, and limits each query to
 	// QueryTimeout. On success holder is empty and sent is when the granted request was sent.
 	// Otherwise holder describes the session that has the lock. While another session gives the signal
@@ -82,13 +84,14 @@ type Session interface {
 // Watcher is a Session that can notice between two attempts that the lock has become free.
 type Watcher interface {
 	// Watch follows a TryLock that found another holder. It returns a function that tells, with one cheap statement,
-	// whether the lock may be free, or nil if it cannot watch this holder. The function may take the lock, because
-	// TryLock or Close is called next, and only TryLock's answer counts.
+	// whether the lock may be free or have another holder, or nil if it cannot watch this holder. The function may take
+	// the lock, because TryLock or Close is called next, and only TryLock's answer counts.
 	Watch(ctx context.Context) (free func(context.Context) (bool, error))
 }
 
 // Lease is a held lock. It is safe for concurrent use.
 type Lease struct {
+	id       string           // of the session
 	renewed  *monotime.Atomic // when the last successful heartbeat was sent
 	wanted   atomic.Bool      // what it has reported
 	requests chan request
@@ -183,7 +186,7 @@ func awaitFree(ctx context.Context, session Session, offer *offer, pause time.Du
 
 // hold returns the lease for a lock that was requested at sent.
 func hold(ctx context.Context, session Session, offer offer, sent time.Time) (*Lease, error) {
-	l := &Lease{renewed: monotime.New(sent), requests: make(chan request), done: make(chan struct{}), session: session, offer: offer}
+	l := &Lease{id: session.ID(), renewed: monotime.New(sent), requests: make(chan request), done: make(chan struct{}), session: session, offer: offer}
 	// TryLock may have spent seconds since then on asking other cluster nodes. If a heartbeat is due already, it is
 	// sent now, so that the caller does not get a lease that is about to expire.
 	if l.untilHeartbeat() <= 0 {
@@ -295,6 +298,9 @@ func (l *Lease) LossCause() error {
 		return errExpired
 	}
 }
+
+// Session implements database.Lease.
+func (l *Lease) Session() string { return l.id }
 
 // Done implements database.Lease.
 func (l *Lease) Done() <-chan struct{} { return l.done }

@@ -25,6 +25,8 @@ type fakeSession struct {
 	closed    atomic.Bool
 }
 
+func (s *fakeSession) ID() string { return "7" }
+
 func (s *fakeSession) TryLock(context.Context) (holder string, sent time.Time, err error) {
 	if len(s.holders) > 0 {
 		holder, s.holders = s.holders[0], s.holders[1:]

@@ -75,6 +75,9 @@ type LoneLease struct{}
 // LossCause returns nil.
 func (LoneLease) LossCause() error { return nil }
 
+// Session returns "1".
+func (LoneLease) Session() string { return "1" }
+
 // Signaled returns false.
 func (LoneLease) Signaled(context.Context, ...database.Signal) bool { return false }
 

@@ -216,7 +216,7 @@ func (f *Fake) Acquire(ctx context.Context, waiting func(string)) (database.Leas
 		f.mu.Unlock()
 		if !notified && waiting != nil {
 			notified = true
-			waiting("another")
+			waiting("another (database session 2)")
 		}
 		select {
 		case <-changed:

@@ -51,6 +51,8 @@ func (s *lockSession) holds() bool {
 	return s != nil && s.p.w.db.holder == s && time.Since(s.lastHeard) < lease.IdleTimeout
 }
 
+func (s *lockSession) ID() string { return s.p.name }
+
 func (s *lockSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
 	w, db := s.p.w, &s.p.w.db
 	sent = time.Now()

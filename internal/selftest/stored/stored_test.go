@@ -40,6 +40,9 @@ const (
 	withDefaults       = "0.9.0" // the ledger's topic_by and key_by
 )
 
+// lastUnsigned is the last release whose instances did not sign their saves.
+const lastUnsigned = "0.9.0"
+
 // scenarios has the first release with each scenario of the recorder, and the fewest fixtures that it has.
 var scenarios = map[string]struct {
 	since    string
@@ -90,6 +93,7 @@ func TestStoredStateOpensWhole(t *testing.T) {
 
 			expectPosition(t, f, saved.Position)
 			expectDecisions(t, f, saved)
+			expectSigner(t, f, saved)
 			expectParked(t, f, saved.Parked, letters)
 			expectLedger(t, f, saved, state)
 			expectTally(t, f, saved, state)
@@ -97,6 +101,16 @@ func TestStoredStateOpensWhole(t *testing.T) {
 			expectOffsets(t, f, saved, state)
 			expectNotes(t, f, store, state)
 		})
+	}
+}
+
+// expectSigner checks the scenario whose last save is an instance's, in the releases after lastUnsigned.
+func expectSigner(t *testing.T, f storedtest.Fixture, saved checkpoint.Checkpoint) {
+	t.Helper()
+	if (storedtest.Fixture{Version: lastUnsigned}).Since(f.Version) {
+		expect.Equal(t, "the instance that saved", saved.SavedBy(), checkpoint.Instance{})
+	} else if f.Scenario == "paused" {
+		expect.Equal(t, "the host that saved", saved.SavedBy().Host, storedtest.Host)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 const (
@@ -69,6 +70,8 @@ type ActionError struct {
 	Fix   string `json:"fix,omitempty"`
 	// Advice has Found, without its cause, and Fix in parts.
 	Advice fault.Advice `json:"advice,omitzero"`
+	// Active is where to run a command that a standby has refused, if it knows.
+	Active *pipeline.ActiveInstance `json:"active,omitempty"`
 }
 
 // NewActionError returns the response for err.
@@ -78,6 +81,9 @@ func NewActionError(err error) ActionError {
 		return ActionError{Error: err.Error()}
 	}
 	e := ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: f.Summary(), Fix: f.Fix.String(), Advice: f.Advice}
+	if standby, ok := errors.AsType[pipeline.StandbyError](err); ok {
+		e.Active = standby.Active
+	}
 	if f.Err != nil {
 		e.Found += causeSeparator + f.Err.Error()
 	}

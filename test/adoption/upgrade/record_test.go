@@ -539,7 +539,10 @@ func (r *recording) encode() string {
 	require.NoError(r.t, "encode the fixture", encoder.Encode(r.fixture))
 	host, err := os.Hostname()
 	require.NoError(r.t, "look up the host's name", err)
-	expect.Lacks(r.t, "the fixture", line.String(), "@"+host)
-	expect.Lacks(r.t, "the fixture", line.String(), r.dir)
-	return line.String()
+	// No checksum covers the name of the instance that saved.
+	text := strings.ReplaceAll(line.String(), `\"host\":\"`+host+`\"`, `\"host\":\"`+storedtest.Host+`\"`)
+	expect.Lacks(r.t, "the fixture", text, `"`+host+`\"`)
+	expect.Lacks(r.t, "the fixture", text, "@"+host)
+	expect.Lacks(r.t, "the fixture", text, r.dir)
+	return text
 }

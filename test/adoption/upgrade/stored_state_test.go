@@ -57,6 +57,19 @@ func TestWriterClaimIsHandedOver(t *testing.T) {
 	})
 }
 
+// A release that signs nothing can leave the signature of its predecessor in place, which has stopped.
+func TestStandbyDoesNotNameAFormerInstance(t *testing.T) {
+	forEachSetup(t, []setup{{service: "postgres", mode: exactlyOnce}, {service: "mysql", mode: fileCheckpoint, extra: true}}, func(t *testing.T, c *connector) {
+		former := c.start(c.current)
+		former.WaitActive(t)
+		former.Stop(t)
+		c.start(c.released).WaitActive(t)
+		standby := c.start(c.current)
+		standby.WaitReady(t)
+		expect.Equal(t, "the standby's headline", standby.Status()["headline"], "This instance is a standby, and another one is active.")
+	})
+}
+
 // claims returns the keys of the checkpoint topic's claims that have not been deleted.
 func (o *trackedOutbox) claims() (keys []string) {
 	o.t.Helper()

@@ -145,6 +145,9 @@ func (f Fixture) Since(version string) bool {
 	return index(f.Version) >= index(version)
 }
 
+// Host replaces the name of the recording machine in a checkpoint that an instance has signed.
+const Host = "recorder"
+
 // LogPositions returns the positions in the database's log that the fixture's position is or contains. That of a
 // recovery has two, for example, and so does that of a connector that is adding a table.
 func (f Fixture) LogPositions() []string { return logPositions(f.Facts.Position) }

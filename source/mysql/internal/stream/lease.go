@@ -156,6 +156,8 @@ func acquireLease(ctx context.Context, lock *lockSession, waiting func(holder st
 	return &heldLease{Lease: held, lock: lock}, nil
 }
 
+func (l *lockSession) ID() string { return fmt.Sprint(l.session.GetConnectionID()) }
+
 func (l *lockSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
 	holder, sent, err = l.tryLock(ctx)
 	if err != nil {

@@ -167,13 +167,17 @@ type leaseSession struct {
 	onClose func()
 
 	lastHolder struct{ pid, description string }
-	stoodBy    bool // an attempt has found another holder
+	watched    string // the pid that the last attempt has found, or ""
+	holderLeft bool   // the last request has found that session ended
+	stoodBy    bool   // an attempt has found another holder
 	locked     bool
 	borrowed   bool      // the last request was not made, because another session borrows the lease
 	sent       time.Time // when the lock was last requested
 }
 
 var _ lease.Watcher = (*leaseSession)(nil)
+
+func (l *leaseSession) ID() string { return fmt.Sprint(client.SessionOf(l.db.PgConn()).PID) }
 
 // TryLock tries once to take the lock. holder is "" on success, and sent is when the request was sent.
 func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
@@ -198,7 +202,7 @@ func (l *leaseSession) Watch(ctx context.Context) func(context.Context) (bool, e
 	wasBorrowed := l.borrowed
 	return func(ctx context.Context) (bool, error) {
 		locked, err := l.lock(ctx)
-		return locked || l.borrowed != wasBorrowed, err // the latter lets TryLock name the new holder
+		return locked || l.borrowed != wasBorrowed || l.holderLeft, err // the latter two let TryLock name the new holder
 	}
 }
 
@@ -209,9 +213,17 @@ func (l *leaseSession) lock(ctx context.Context) (locked bool, _ error) {
 	}
 	query := `SELECT CASE WHEN ` + l.otherBorrows() + ` THEN NULL WHEN pg_try_advisory_lock($1)
 		THEN (SELECT count(pg_try_advisory_lock_shared(key)) >= 0 FROM unnest($2::bigint[]) key) ELSE false END`
-	l.sent = time.Now()
+	args := []any{l.key, l.labelKeys}
 	var granted pgtype.Bool
-	if err := l.db.QueryRow(ctx, query+l.signature, l.key, l.labelKeys).Scan(&granted); err != nil {
+	results := []any{&granted}
+	// Another standby may take the lock between two polls. pg_locks would show that, but reading it stalls every session.
+	l.holderLeft = false
+	if l.watched != "" {
+		query += `, NOT EXISTS (SELECT FROM pg_stat_get_activity($3::text::int))`
+		args, results = append(args, l.watched), append(results, &l.holderLeft)
+	}
+	l.sent = time.Now()
+	if err := l.db.QueryRow(ctx, query+l.signature, args...).Scan(results...); err != nil {
 		return false, client.Wrap(err, "try the lease")
 	}
 	l.locked, l.borrowed = granted.Bool, !granted.Valid
@@ -253,6 +265,7 @@ func (l *leaseSession) holder(ctx context.Context) string {
 		WHERE l.locktype = 'advisory' AND l.granted AND l.mode = 'ExclusiveLock' AND l.objsubid = 1 AND l.classid = $1 AND l.objid = $2
 		  AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())`,
 		uint32(uint64(key)>>32), uint32(key)).Scan(&pid, &address, &statement)
+	l.watched = pid
 	// A holder that has just let go, or whose session is ending, must not look like a new one.
 	if err != nil || pid == l.lastHolder.pid {
 		return cmp.Or(l.lastHolder.description, "an unknown instance")
