@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/display"
+	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/server/control"
 )
 
@@ -121,7 +122,17 @@ func (p *process) listParked(ctx context.Context, _ string) error {
 		return err
 	}
 	var b strings.Builder
+	events := 0
+	for _, e := range entries {
+		events += e.Events
+	}
+	if len(entries) > 0 {
+		b.WriteString(display.Wrap(admin.AreParked(events)+", in "+plural(len(entries), "entry")+".", admin.ParkedAreSafe))
+	}
 	for i, e := range entries {
+		if i <= maxListedFixes {
+			b.WriteByte('\n')
+		}
 		b.WriteString(parkedEntryText(e))
 		if i < maxListedFixes {
 			b.WriteString(p.parkedFixText(e))

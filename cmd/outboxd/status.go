@@ -2,27 +2,24 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/server/admin"
-	"github.com/outboxd/outboxd/internal/wiring"
-	"github.com/outboxd/outboxd/source"
 )
 
 func newStatusCommand(p *process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of the running instance",
-		Long: `Show the state, positions and lag of the instance at OUTBOXD_HTTP_ADDR, and what
-to do if it needs attention. It needs no other variable, except the view token
-if the instance has one.`,
+		Long: `Show what the instance at OUTBOXD_HTTP_ADDR is doing, whether events are at risk,
+and what to do next. --json adds the positions and counters. It needs no other
+variable, except the view token if the instance has one.`,
 		Example: `  outboxd status
   outboxd status --json | jq .lag_seconds`,
 		RunE: p.withInstance(p.status),
@@ -43,55 +40,33 @@ func (p *process) status(ctx context.Context, _ string) error {
 	if err := json.Unmarshal(body, &s); err != nil {
 		return fmt.Errorf("parse the status: %w", err)
 	}
-	return p.print(s.Text(time.Now(), p.addEnvFile) + "\n" + statusFigures(&s))
+	return p.print(s.Text(p.addEnvFile) + "\n" + display.Wrap(statusFigures(&s, time.Now())...))
 }
 
-// statusFigures returns the instance's health, its events by status, and then its positions in the log.
-func statusFigures(s *admin.Status) string {
-	var b strings.Builder
-	row := labeledRows(&b, len("confirmed "))
-	ready := "no"
-	if s.Ready {
-		ready = "yes"
+// statusFigures returns sentences with the instance's state, and with those figures that the explanation lacks.
+func statusFigures(s *admin.Status, now time.Time) []string {
+	ready := ", and is ready."
+	if !s.Ready {
+		ready = ", and is not ready."
 	}
-	row("ready", "%s", ready)
-	if s.State == "standby" { // the rest is the active instance's to report
-		return b.String()
-	}
-	if s.State != "active" && s.Positions.Saved == "" { // it has not read the checkpoint, which the rest would be based on
-		return b.String()
+	figures := []string{s.StateClause(now) + ready}
+	// The rest is based on the checkpoint, which a standby has not read, and a starting instance may not have.
+	if s.State == "standby" || s.State != "active" && s.Positions.Saved == "" {
+		return figures
 	}
 
-	row("lag", "%s", time.Duration(s.LagSeconds*float64(time.Second)).Round(time.Millisecond))
-	switch {
-	case s.InFlight.Events > 0:
-		row("pending", "%d in flight, and any that are not read yet", s.InFlight.Events)
-	case s.CaughtUp:
-		row("pending", "0")
-	default:
-		row("pending", "any that are not read yet")
-	}
-	if entries := s.Parked.Aggregates; entries > 0 && s.State != "starting" && s.State != "waiting" { // those may have lost the lease
-		row("parked", "%s in %s: outboxd parked list", plural(s.Parked.Events, "event"), plural(entries, "entry"))
-	}
-	if s.DelayedEvents > 0 && s.State == "active" {
-		row("delayed", "%s, parked until due", plural(s.DelayedEvents, "event"))
-	}
 	// The count of events read is not shown. It includes those read again after a reconnect, so it can exceed the count
 	// of delivered events, which would look like a loss.
-	if s.UnsavedEvents > 0 {
-		row("delivered", "%d (%d since the last checkpoint)", s.Counts.Delivered, s.UnsavedEvents)
-	} else {
-		row("delivered", "%d", s.Counts.Delivered)
+	figures = append(figures, fmt.Sprintf("It has delivered %s since the process started.", plural(int64(s.Counts.Delivered), "event")))
+	headlineHasLag := s.State == "active" && s.Todo == "" && s.Blocked == ""
+	if lag := time.Duration(s.LagSeconds * float64(time.Second)).Round(time.Second); lag > 0 && !headlineHasLag {
+		figures = append(figures, fmt.Sprintf("It is %s behind the database.", lag))
 	}
 	if oldest := s.InFlight.Oldest; oldest != nil {
-		fmt.Fprintf(&b, "\n%s, since %s\n", oldest, oldest.Since.UTC().Format(time.RFC3339))
+		figures = append(figures, fmt.Sprintf("Of the events in flight, %s, since %s.", oldest, oldest.Since.UTC().Format(time.RFC3339)))
 	}
-
-	b.WriteByte('\n')
-	position := func(p string) string { return cmp.Or(wiring.DescribePosition(source.Position(p)), "none yet") }
-	row("read", "%s", position(s.Positions.Read))
-	row("confirmed", "%s", position(s.Positions.Settled))
-	row("saved", "%s", position(s.Positions.Saved))
-	return b.String()
+	if s.DelayedEvents > 0 && s.State == "active" {
+		figures = append(figures, fmt.Sprintf("It has delayed %s until due.", plural(s.DelayedEvents, "event")))
+	}
+	return figures
 }

@@ -28,8 +28,8 @@ func TestStatusPrintsTheInstanceState(t *testing.T) {
 	environ := append(env(t, addr), "OUTBOXD_HTTP_VIEW_TOKEN=view-secret")
 	o := invoke(t, environ, "status")
 	o.expectExit(0)
-	o.expectInStdout("\nNothing to do.\n\nready      no\nlag        1.5s\npending    3 in flight",
-		"delivered  6 (2 since the last checkpoint)\n", "\n\nread       p1\nconfirmed  none yet\n",
+	expect.Prefix(t, "status", o.stdout, "Nothing to do.\n\nshop-outbox is ")
+	expect.Contains(t, "status", strings.Join(strings.Fields(o.stdout), " "), "and is not ready.", "It has delivered 6 events", "It is 2s behind",
 		`the oldest is event "e7" for orders/0, 5 failed attempts, last error: e, since 2026-11-30T12:00:00Z`)
 
 	o = invoke(t, environ, "status", "--json")
@@ -49,7 +49,7 @@ func TestStatusPrintsTheInstanceState(t *testing.T) {
 	invoke(t, env(t, "OUTBOXD_HTTP_ADDR=off"), "status").about("HTTP is off").expectExit(2)
 }
 
-func TestStatusPrintsReadablePositionsAndOneCommandPerLine(t *testing.T) {
+func TestStatusPrintsOneCommandPerLine(t *testing.T) {
 	t.Parallel()
 	body := `{"name":"orders","state":"held","sentence":"…","headline":"Publishing stopped.",
 		"explanation":{"steps":[{"text":"Fix it."},{"text":"This command retries now:","commands":["outboxd resume"]}]},
@@ -58,8 +58,7 @@ func TestStatusPrintsReadablePositionsAndOneCommandPerLine(t *testing.T) {
 	_, stdout, stderr := run(t, environ, "status")
 	for _, part := range []string{
 		"orders is held since ",
-		"\nPublishing stopped.\nFix it.\nThis command retries now:\n  outboxd resume\n\n",
-		"saved      0/1A2B3C8\n",
+		"Publishing stopped.\nFix it.\nThis command retries now:\n  outboxd resume\n\n",
 	} {
 		if !strings.Contains(stdout, part) {
 			t.Errorf("%s%s lacks %q", stdout, stderr, part)
@@ -75,7 +74,7 @@ func TestCommandsToAnInstanceNeedOnlyItsAddress(t *testing.T) {
 	address := statusServer(t, `{"name":"orders","state":"paused","sentence":"orders is paused"}`)
 	o := invoke(t, []string{address}, "status")
 	o.expectExit(0)
-	expect.Prefix(t, "status", o.stdout, "orders is paused since ")
+	o.expectInStdout("orders is paused since ")
 	for _, command := range []string{"pause", "resume"} {
 		invoke(t, []string{address, "OUTBOXD_HTTP_TOKEN=0123456789abcdef0123"}, command, "--yes").expectExit(0)
 	}
@@ -130,4 +129,17 @@ func TestPrintedCommandsKeepTheEnvFile(t *testing.T) {
 	if want := "\n  outboxd resume --env-file '" + file + "'\n"; !strings.Contains(stdout, want) {
 		t.Errorf("%s%s lacks %q", stdout, stderr, want)
 	}
+}
+
+func TestRefusalOfAStandbyRepeatsTheCommandForTheActiveHost(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusConflict)
+		fmt.Fprint(w, `{"error":"e","code":"wrong_state","exit":1,"active":{"host":"web-2","command_address":":8081"}}`)
+	}))
+	defer server.Close()
+	environ := []string{"OUTBOXD_HTTP_ADDR=" + server.Listener.Addr().String(), "OUTBOXD_HTTP_TOKEN=0123456789abcdef0123", "OUTBOXD_LOG_FORMAT=console"}
+	o := invoke(t, environ, "pause", "--yes", "--reason", "a move")
+	o.expectExit(1)
+	o.expectInStderr("Run this on web-2:\n  OUTBOXD_HTTP_ADDR=:8081 outboxd pause --yes --reason 'a move'\n")
 }

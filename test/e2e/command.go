@@ -81,7 +81,7 @@ func (f *Fixture) WaitHeld(p *harness.Process, code string) (summary string) {
 	if !strings.Contains(summary, code) {
 		f.T.Errorf("the summary lacks the code: %s", summary)
 	}
-	if !strings.Contains(out, "\nPublishing stopped: ") {
+	if !strings.HasPrefix(out, "Publishing stopped: ") {
 		f.T.Errorf("status does not say what happened:\n%s", out)
 	}
 	if !strings.Contains(out, "\n  outboxd ") {

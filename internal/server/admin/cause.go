@@ -42,12 +42,12 @@ func serverCause(in Instance, now time.Time) *summary {
 	case pipeline.Active, pipeline.Draining:
 		s = cmp.Or(kafkaOutage(in, now), refusal(in), produceThrottle(in, now), fetchThrottle(in))
 	}
-	switch {
-	case s == nil:
-	case in.unpublished().any(): // the delay loses nothing, but the status must not say so while other rows are missing
+	if s == nil {
+		return nil
+	}
+	s.safe = nothingLost
+	if in.unpublished().any() {
 		s.details = append(s.details, sentence("Separately, "+in.unpublished().cause()))
-	case in.Missing == nil:
-		s.details = slices.Insert(s.details, 0, nothingLost)
 	}
 	return s
 }
@@ -75,7 +75,7 @@ func refusal(in Instance) *summary {
 		return nil
 	}
 	s.headline = sentence(cause.Found)
-	s.todo = thenContinues(cause.Fix.Advice())
+	s.todo = thenContinues(cause)
 	return s
 }
 

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Explanation is what `outboxd status` and the status page show below the headline. Its steps are those of the fix,
@@ -53,7 +55,11 @@ func explain(s summary, suggested []Command, failure *Failure) Explanation {
 }
 
 func (c Command) step() fault.Step {
-	return fault.Step{Text: "This command " + c.Description + ":", Commands: []string{c.Run}}
+	return fault.Step{Text: cmp.Or(c.lead, "This command "+c.Description+":"), Commands: []string{c.Run}}
+}
+
+func fallback(run, description string) Command {
+	return Command{Run: run, Description: description, fallback: true}
 }
 
 // insertByRisk adds a safe step before any last resort among steps, and a last resort at the end.
@@ -65,21 +71,24 @@ func insertByRisk(steps fault.Steps, step fault.Step) fault.Steps {
 	return slices.Insert(steps, at, step)
 }
 
-// commandsBeyond returns the suggested commands that todo does not give already.
+// commandsBeyond returns the suggested commands that todo neither gives already nor makes needless.
 func commandsBeyond(todo fault.Advice, suggested []Command) []Command {
 	given := todo.Commands()
-	return slices.DeleteFunc(slices.Clone(suggested), func(c Command) bool { return slices.Contains(given, c.Run) })
+	hasShellCommand := slices.ContainsFunc(todo.Fix, func(s fault.Step) bool { return len(s.Commands) > 0 && !s.SQL })
+	return slices.DeleteFunc(slices.Clone(suggested), func(c Command) bool {
+		return slices.Contains(given, c.Run) || c.fallback && hasShellCommand
+	})
 }
 
-// Text returns the state, what happened and what to do, as lines. adapt may change the commands to suit the reader.
-func (s *Status) Text(now time.Time, adapt func(fault.Advice) fault.Advice) string {
+// Text returns what happened, the risk and what to do, as lines. adapt may change the commands to suit the reader.
+func (s *Status) Text(adapt func(fault.Advice) fault.Advice) string {
 	a := adapt(fault.Advice{Details: s.Explanation.Details, Fix: s.Explanation.Steps})
-	return s.stateSentence(now) + "\n" + display.Wrap(s.Headline) + display.Wrap(a.Details...) + display.Format(a.Fix)
+	return display.Wrap(s.Headline) + display.Wrap(a.Details...) + display.Format(a.Fix)
 }
 
-// sentence returns the same information as Text, on one line.
+// sentence returns the state and the same information as Text, on one line.
 func (s *Status) sentence(todo fault.Advice, now time.Time) string {
-	parts := []string{s.stateSentence(now), s.Headline}
+	parts := []string{s.StateClause(now) + ".", s.Headline}
 	if s.Detail != "" {
 		parts = append(parts, s.Detail)
 	}
@@ -92,22 +101,25 @@ func (s *Status) sentence(todo fault.Advice, now time.Time) string {
 	return strings.Join(parts, " ")
 }
 
-func (s *Status) stateSentence(now time.Time) string {
+// StateClause names the connector and its state, and says how long that has lasted.
+func (s *Status) StateClause(now time.Time) string {
 	elapsed := max(0, now.Sub(s.Since)).Round(time.Second)
-	return fmt.Sprintf("%s is %s since %s (%s).", s.Name, s.State, s.Since.UTC().Format(time.RFC3339), elapsed)
+	return fmt.Sprintf("%s is %s since %s (%s)", s.Name, s.State, s.Since.UTC().Format(time.RFC3339), elapsed)
 }
 
 // suggestedCommands returns the commands that apply in the instance's state.
 func suggestedCommands(in Instance) []Command {
 	switch {
 	case in.isPaused():
-		return []Command{{"outboxd resume", "continues publishing"}}
+		return []Command{{Run: "outboxd resume", Description: "continues publishing", lead: "To continue publishing, run:"}}
+	case in.State == pipeline.Standby:
+		return askActive(in)
 	case in.State == pipeline.Active && in.unpublished().any():
 		return in.unpublished().commands()
 	case in.State == pipeline.Active && in.ParkedEvents > 0:
 		return []Command{
-			{"outboxd parked list", "shows what is parked and why"},
-			{"outboxd parked release --all", "publishes it once the cause is fixed"},
+			fallback("outboxd parked list", "shows what is parked and why"),
+			fallback("outboxd parked release --all", "publishes it once the cause is fixed"),
 		}
 	case in.State != pipeline.Held:
 		return nil
@@ -116,12 +128,30 @@ func suggestedCommands(in Instance) []Command {
 	// The instance is held because of in.Err.
 	commands := repairCommands(fault.As(in.Err))
 	if len(commands) == 0 { // the fix is not a shell command; afterwards the operator need not wait for the retry
-		commands = append(commands, Command{"outboxd resume", "retries now, but changed variables need a restart"})
+		commands = append(commands, fallback("outboxd resume", "retries now, but changed variables need a restart"))
 	}
 	if in.StoppedAt != nil && !in.StoppedAt.HasReusedID() {
-		commands = append(commands, Command{cmdline.SkipCommand(in.StoppedAt.ID), "skips the event"})
+		commands = append(commands, Command{Run: cmdline.SkipCommand(in.StoppedAt.ID), Description: "skips the event"})
 	}
 	return commands
+}
+
+// askActive returns the command with which the operator of a healthy standby asks the active instance.
+func askActive(in Instance) []Command {
+	if database.IsBorrower(in.Holder) || fault.As(in.TakeoverErr) != nil {
+		return nil
+	}
+	c := fallback("outboxd status", "asks the active instance, if you run it on its host")
+	c.lead = "To ask it, run this on its host:"
+	switch {
+	case in.Active != nil:
+		c.Run = in.Active.Command(c.Run)
+		c.Description = "asks the active instance, if you run it " + in.Active.Place()
+		c.lead = "To ask it, run this " + in.Active.Place() + ":"
+	case in.Holder != "": // it has not saved its name yet, or is of a release that saves none
+		c.lead = "The database shows it as " + in.Holder + ". " + c.lead
+	}
+	return []Command{c}
 }
 
 // repairCommands returns the shell commands of a fault's fix, except for the last resorts. f may be nil.
@@ -132,7 +162,7 @@ func repairCommands(f *fault.Error) (commands []Command) {
 	for _, step := range f.Fix {
 		for _, command := range step.Commands {
 			if !step.SQL && !lastResort.MatchString(command) && !cmdline.LeavesOutCopy(command) {
-				commands = append(commands, Command{command, "is part of the fix"})
+				commands = append(commands, Command{Run: command, Description: "is part of the fix"})
 			}
 		}
 	}

@@ -27,11 +27,10 @@ func TestHeldStatusSaysWhatHappenedTheRiskAndTheCommand(t *testing.T) {
 		fault.Detail("The application deletes its rows."),
 		fault.Risk("Events that were not published by 04:31 may be lost."),
 		fault.Run("To continue without them:", "outboxd recover --accept-gap 'slot  lost'")), nil)
-	const want = `shop is held since 2026-11-30T11:59:00Z (1m0s).
-Publishing stopped: slot "shop" is gone (position_lost).
+	const want = `Publishing stopped: slot "shop" is gone (position_lost).
 The application deletes its rows.
-The next automatic retry is in 5s.
 Events that were not published by 04:31 may be lost.
+The next automatic retry is in 5s.
 To continue without them:
   outboxd recover --accept-gap 'slot  lost'
 Learn more: outboxd help position_lost
@@ -40,7 +39,7 @@ Learn more: outboxd help position_lost
 	require.NoError(t, "encode", err)
 	var received Status
 	require.NoError(t, "decode", json.Unmarshal(body, &received))
-	if got := received.Text(now, unchanged); got != want {
+	if got := received.Text(unchanged); got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
 	}
 }
@@ -71,11 +70,11 @@ func TestCommandThatLosesNothingIsFirstAndHighlighted(t *testing.T) {
 		},
 		"rejected event": {
 			held(fault.New(fault.CodeEventRefused, fault.ExitRefused, nil, "too large", fault.Do("Raise the limit."), fault.Run("To skip the event, so that it is never published:", "outboxd skip --id '7'")), &checkpoint.Refused{ID: "7"}),
-			[]string{"outboxd resume", "outboxd skip --id '7'"},
+			[]string{"outboxd skip --id '7'"},
 		},
 		"another server": {
 			held(fault.New(fault.CodeForeign, fault.ExitPosition, nil, "another server", fault.Run("If it was moved, run:", "outboxd recover --new-server")), nil),
-			[]string{"outboxd resume", "outboxd recover --new-server"},
+			[]string{"outboxd recover --new-server"},
 		},
 		"missing grant": {
 			held(fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil, "no privilege", fault.SQL("", `GRANT SELECT ON outbox TO "relay"`)), nil),
@@ -90,8 +89,10 @@ func TestCommandThatLosesNothingIsFirstAndHighlighted(t *testing.T) {
 		if !slices.Equal(commands, c.commands) {
 			t.Errorf("%s: commands %q, want %q", name, commands, c.commands)
 		}
-		if e.Next != c.commands[0] {
-			t.Errorf("%s: highlighted %q, want %q", name, e.Next, c.commands[0])
+		next := c.commands[0]
+		if lastResort.MatchString(next) {
+			next = ""
 		}
+		expect.Equal(t, name+": highlighted", e.Next, next)
 	}
 }

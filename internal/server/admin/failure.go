@@ -47,9 +47,10 @@ func summarizeFailure(in Instance, now time.Time) summary {
 		details = slices.Concat(sentences(m.Found), details)
 	}
 	return summary{
-		headline: fmt.Sprintf("%s: %s (%s).", lead, cause, f.Code),
-		details:  slices.Concat(details, []string{next, m.Risk}),
-		todo:     m.Fix.Advice(),
+		headline:   fmt.Sprintf("%s: %s (%s).", lead, cause, f.Code),
+		details:    slices.Concat(details, []string{m.Risk, next}),
+		statesRisk: true,
+		todo:       m.Fix.Advice(),
 	}
 }
 
@@ -63,7 +64,7 @@ func (in Instance) exceedsOwnLimit() bool {
 func failureCause(in Instance, code, faultClause string) string {
 	// Publishing can also stop at an unreadable log entry, which is reported as an event without a transaction.
 	switch e := in.rejectedEvent(); {
-	case e != nil && e.Transaction != "":
+	case e != nil && e.Transaction != "" && !in.StoppedAt.HasReusedID(): // for which the event is not to blame
 		return rejectionCause(e, in.MaxEventBytes)
 	case utf8.RuneCountInString(faultClause) > maxCauseLength:
 		return cmp.Or(faultCauses[code], "there was an error")
@@ -84,13 +85,13 @@ var faultCauses = map[string]string{
 	fault.CodeServerSetting:        "a server setting must be changed",
 	fault.CodeNameTaken:            "the slot or publication belongs to something else",
 	fault.CodeServerID:             "another replica uses the same server id",
-	fault.CodeStartChoice:          "the start could pass over events or misplace them, so an operator must choose",
+	fault.CodeStartChoice:          "the start could leave out events or misplace them, so an operator must choose",
 	fault.CodeSnapshotOrder:        "the row order for the snapshot is unknown",
 	fault.CodeSetupNeeded:          "outboxd setup must be run first",
 	fault.CodePositionLost:         "the log at the saved position is no longer available",
 	fault.CodePublicationLost:      "the log may lack rows of an outbox table, or their committed values",
 	fault.CodeForeign:              "the checkpoint belongs to another server or connector",
-	fault.CodeDiverged:             "the database's history diverged from the checkpoint",
+	fault.CodeDiverged:             "the database has another history than the one that was read, as after a restore or a failover",
 	fault.CodeCheckpointUnreadable: "the checkpoint is damaged",
 	fault.CodeSchemaUnknown:        "the columns of a logged row are unknown",
 	fault.CodeEventRefused:         "an event was rejected",

@@ -157,18 +157,17 @@ func (u unpublished) cause() string {
 }
 
 func (u unpublished) summary() summary {
-	keepRows := fault.Do("Do not delete the rows.")
 	s := summary{
 		headline: "Some committed rows are not being published.",
 		details: sentences(u.cause(), "They count as missing, and are neither purged nor marked",
 			"Other rows are still published, so later events of their aggregates overtake them"),
-		todo: fault.Join(keepRows, cmdline.UnloggedFix()),
+		todo: cmdline.UnloggedFix(),
 	}
 	if len(u.Children)+len(u.Tenants) == 0 {
 		s.details = append(s.details, s.todo.Details...)
 	}
 	if len(u.Children) > 0 {
-		s.todo = fault.Join(keepRows, fault.Run("Follow the fix that this command prints:", "outboxd check"))
+		s.todo = fault.Run("Follow the fix that this command prints:", "outboxd check")
 	}
 	if len(u.Tenants) > 0 {
 		s.details = sentences(u.cause(), "The other tables are still published")
@@ -179,13 +178,13 @@ func (u unpublished) summary() summary {
 
 func (u unpublished) commands() []Command {
 	if len(u.Tenants) > 0 {
-		return []Command{{"outboxd check", "examines every table"}}
+		return []Command{fallback("outboxd check", "examines every table")}
 	}
 	if len(u.Children) > 0 {
-		return []Command{{"outboxd check", "shows how to publish the rows"}}
+		return []Command{fallback("outboxd check", "shows how to publish the rows")}
 	}
 	return []Command{
-		{"outboxd verify", "lists the missing rows"},
-		{"outboxd recover --allow-reorder", "publishes them"},
+		fallback("outboxd verify", "lists the missing rows"),
+		fallback("outboxd recover --allow-reorder", "publishes them"),
 	}
 }

@@ -124,7 +124,7 @@ func (l Limits) rolloutReadiness(in Instance, now time.Time) readiness {
 	}
 	// If the database or Kafka is what delays publishing, that is a better reason than the symptoms above.
 	if cause := serverCause(in, now); cause != nil && in.State != pipeline.Draining {
-		result.Reason = cause.reason()
+		result.Reason = cause.withRisk(in).reason()
 	}
 	return result
 }

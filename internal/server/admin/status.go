@@ -32,6 +32,8 @@ type Status struct {
 	Holder  string    `json:"holder,omitempty"`  // who has the lease
 	Blocked string    `json:"blocked,omitempty"` // the reason that /readyz gives
 
+	Active *pipeline.ActiveInstance `json:"active,omitempty"` // where the holder is, if a standby knows
+
 	Paused    *Paused        `json:"paused,omitempty"`
 	StoppedAt *RejectedEvent `json:"stopped_at,omitempty"`
 	RetryAt   time.Time      `json:"attempt_at,omitzero"`
@@ -154,6 +156,9 @@ type Recovery struct {
 type Command struct {
 	Run         string `json:"run"`
 	Description string `json:"does"`
+
+	lead     string // introduces it as a step; if empty, the description does
+	fallback bool   // it is a step only if the fix has no shell command, so that an operator gets one next command
 }
 
 // Source describes the log that the database retains for the connector.
@@ -185,7 +190,8 @@ const slowDelivery = 2 * time.Second
 // status builds the response of /status from an instance's state. The limits decide whether it counts as stalled.
 func (l Limits) status(in Instance, now time.Time) Status {
 	ready := l.readiness(in, now)
-	summary, suggested := in.forSink(l.summarize(in, now).withLogExpiry(in).withUncaptured(in).withMissing(in), suggestedCommands(in))
+	summary := l.summarize(in, now).withLogExpiry(in).withUncaptured(in).withMissing(in).withParked(in).withRisk(in)
+	summary, suggested := in.forSink(summary, suggestedCommands(in))
 	s := Status{
 		Headline: summary.headline,
 		Detail:   strings.Join(summary.details, " "),
@@ -199,6 +205,7 @@ func (l Limits) status(in Instance, now time.Time) Status {
 		Ready:   ready.Ready,
 		Role:    ready.Role,
 		Holder:  in.Holder,
+		Active:  in.Active,
 		Blocked: ready.Reason,
 
 		Positions:     in.Positions,

@@ -8,7 +8,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -28,6 +27,44 @@ type summary struct {
 	headline string       // one short sentence; error texts and other text of unbounded length belong in details
 	details  []string     // sentences
 	todo     fault.Advice // empty if there is nothing to do beyond the suggested commands
+
+	// safe says why the situation loses no events. withRisk shows it, unless events are at risk for another reason.
+	safe       string
+	statesRisk bool // the details are a fault's, and end with its risk
+	hasParked  bool // it describes the parked events
+}
+
+const (
+	eventsWait  = "Events wait, and are safe for as long as the table or the log keeps them."
+	noneAtRisk  = "No events are at risk."
+	nothingToDo = "No events are at risk, and there is nothing to do."
+)
+
+// withRisk makes the first detail say whether events are at risk.
+func (s summary) withRisk(in Instance) summary {
+	risk := cmp.Or(s.todo.Risk, in.risk())
+	if risk == "" && !s.statesRisk {
+		risk = cmp.Or(s.safe, eventsWait)
+	}
+	if risk != "" && !slices.Contains(s.details, risk) {
+		s.details = slices.Concat([]string{risk}, s.details)
+	}
+	return s
+}
+
+// risk returns the gravest danger to events that the instance knows of, whatever its state, or "".
+func (in Instance) risk() string {
+	switch {
+	case in.unpublished().any():
+		return "Events are at risk: the table has the only copy of the unpublished rows, so do not delete them."
+	case in.Missing != nil:
+		return cmp.Or(in.Missing.Risk, "Events are at risk until they are published again.")
+	case in.logExpires():
+		return "Events are at risk: once the database has deleted its log, the table has their only copy, so do not delete its rows."
+	case in.uncapturedCause() != "" && !in.captureUnknown() && in.State != pipeline.Recovering:
+		return uncapturedRisk
+	}
+	return ""
 }
 
 // after returns the given sentences, followed by the summary's headline and details.
@@ -71,38 +108,45 @@ func (l Limits) summarize(in Instance, now time.Time) summary {
 	case in.Wait != nil:
 		return summary{headline: "Starting.", details: sentences(waitText(in, now))}
 	}
-	return summary{headline: "Starting.", details: []string{"Acquiring the lease and opening the database's log."}}
+	return summary{headline: "Starting.", details: []string{"It is connecting, and opening the database's log. There is nothing to do yet."}}
 }
 
 func summarizeStandby(in Instance) summary {
 	if database.IsBorrower(in.Holder) {
 		return summary{
 			headline: "Standing by while `outboxd recover` publishes missing events.",
-			details: sentences("The lease is lent to "+in.Holder,
-				"New events wait in the database, and an instance continues when that command ends", in.takeoverCause()),
+			details: sentences("This instance waits for "+in.Holder,
+				"Publishing continues by itself when that command ends", in.takeoverCause()),
 		}
 	}
 	if f := fault.As(in.TakeoverErr); f != nil {
+		active := cmp.Or(in.Holder, "the active instance")
+		if in.Active != nil {
+			active = "the active instance " + in.Active.String()
+		}
 		return summary{
-			headline: "Standing by, but could not publish if it took over.",
-			details:  append(faultDetails(f, "Nothing is lost."), "Do not stop "+cmp.Or(in.Holder, "the active instance")+".", speaksForItself),
+			headline: "This instance is a standby, but could not publish if it took over.",
+			safe:     "That puts no events at risk, but do not stop " + active + ".",
+			details:  faultDetails(f),
 			todo:     f.Fix.Advice(),
 		}
 	}
-	return summary{
-		headline: "Standing by while another instance is active.",
-		details: sentences("This instance takes over when "+cmp.Or(in.Holder, "the active one")+" stops",
-			in.takeoverCause(), speaksForItself),
+	s := summary{
+		headline: "This instance is a standby, and another one is active.",
+		safe:     "Only the active instance knows whether events are delayed, parked or at risk.",
+		details:  sentences(in.takeoverCause()),
 	}
+	if in.Active != nil {
+		s.headline = "This instance is a standby, and the active one is " + in.Active.String() + "."
+	}
+	return s
 }
-
-const speaksForItself = "A standby speaks only for itself: for lag, outages and parked events, ask the active instance."
 
 func (l Limits) summarizeRecovery(in Instance, now time.Time) summary {
 	s := summary{
 		headline: "Recovering a lost position: " + recoveryText(in.Recovery) + ".",
-		details: sentences(in.Recovery.Cause,
-			"The missed events are published from the table, so do not delete its rows."),
+		safe:     "Events are at risk until that ends: the missed ones are published from the table, so do not delete its rows.",
+		details:  sentences(in.Recovery.Cause, "Publishing continues by itself afterwards"),
 	}
 	switch {
 	case in.KafkaOutage != nil:
@@ -130,7 +174,7 @@ func summarizeDraining(in Instance, cause *summary, now time.Time) summary {
 	const waitEnds = "The wait ends after OUTBOXD_DRAIN_TIMEOUT."
 	s := summary{headline: fmt.Sprintf("Stopping, with %s in flight.", plural(in.InFlightEvents, "event"))}
 	if in.Lending {
-		s.headline = fmt.Sprintf("Lending the lease to `outboxd recover`, with %s in flight.", plural(in.InFlightEvents, "event"))
+		s.headline = fmt.Sprintf("Handing over to `outboxd recover`, with %s in flight.", plural(in.InFlightEvents, "event"))
 	}
 	if wait := cmp.Or(blockerText(in), waitText(in, now)); wait != "" {
 		s.details = sentences(wait, waitEnds)
@@ -174,12 +218,14 @@ func summarizeActive(in Instance, stalled *stall, now time.Time) summary {
 	case onlySavesFail && unreachable(in.SaveErr):
 		return summary{
 			headline: sentence(checkpointBrokerDown),
-			details:  sentences(nothingLost, "Last error: "+in.SaveErr.Error()),
+			safe:     nothingLost,
+			details:  sentences("Last error: " + in.SaveErr.Error()),
 			todo:     kafkaFix(in.SaveErr),
 		}
 	case onlySavesFail:
 		return summary{
 			headline: "Publishing, but the checkpoint cannot be saved.",
+			safe:     "No events are lost, but a crash would repeat those since the last save.",
 			details: sentences("Last error: "+in.SaveErr.Error(),
 				"Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved."),
 			todo: fault.Do(storeFix),
@@ -187,7 +233,7 @@ func summarizeActive(in Instance, stalled *stall, now time.Time) summary {
 	case schemaFault != nil:
 		return summary{
 			headline: "Waiting for a schema from the Schema Registry.",
-			details:  faultDetails(schemaFault, ""),
+			details:  faultDetails(schemaFault),
 			todo:     thenContinues(schemaFault.Fix.Advice()),
 		}
 	case in.SourceWait != nil:
@@ -220,7 +266,7 @@ func summarizePublishing(in Instance, now time.Time) summary {
 	}
 	switch {
 	case logExpiry(in) != "":
-		return summary{headline: logExpiry(in), details: progress.after(), todo: fault.Do("Find the cause of the delay.")}
+		return summary{headline: logExpiry(in), details: progress.before(), todo: fault.Do("Find the cause of the delay.")}
 	case in.unpublished().any():
 		return in.unpublished().summary()
 	case in.Standstill != nil && !in.Standstill.Partial:
@@ -228,61 +274,39 @@ func summarizePublishing(in Instance, now time.Time) summary {
 	case in.Missing != nil && in.ParkedEvents == 0: // withMissing says which
 		return summary{headline: "Publishing, but some earlier events are missing from Kafka.", details: progress.before()}
 	case in.ParkedEvents > 0:
-		return summary{
-			headline: fmt.Sprintf("Publishing, with %s parked.", plural(in.ParkedEvents, "event")),
-			details:  progress.before(whyParked(in.Parked)...),
-			todo:     in.ParkedFix,
-		}
+		s := summarizeParked(in)
+		s.details = append(s.details, progress.before()...)
+		return s
 	case !in.MarkedElsewhere.IsZero():
 		return summary{
 			headline: "Publishing, but something else marks new rows as sent.",
-			details: progress.before("No event is lost, but if it is a poller, events are published twice and out of order.",
-				fmt.Sprintf("The last such row was found %s ago.", now.Sub(in.MarkedElsewhere).Round(time.Second))),
-			todo: fault.Do("Stop the poller, and keep deployments and schedulers from starting it again."),
+			safe:     "No event is lost, but if it is a poller, events are published twice and out of order.",
+			details:  progress.before(fmt.Sprintf("The last such row was found %s ago.", now.Sub(in.MarkedElsewhere).Round(time.Second))),
+			todo:     fault.Do("Stop the poller, and keep deployments and schedulers from starting it again."),
 		}
 	}
 	return progress
 }
 
-// whyParked describes the oldest of the entries.
-func whyParked(entries []checkpoint.Parked) []string {
-	if len(entries) == 0 {
-		return nil
-	}
-	e := slices.MinFunc(entries, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
-	rejected := "The cause at " + e.Since.UTC().Format(time.RFC3339) + ": " + rejectionCause(&RejectedEvent{ID: e.Event, Table: e.Table, Reason: e.Reason}, 0)
-	if e.Detail != "" {
-		rejected += ": " + e.Detail
-	}
-	others := ""
-	if len(entries) > 1 {
-		others = fmt.Sprintf("That is the oldest of %d entries, which may have other causes", len(entries))
-	}
-	later := "Later events of its aggregate or topic wait behind it"
-	if !e.Whole && e.Key == nil {
-		later = "Later events do not wait for it, because it has no usable topic or key"
-	}
-	return sentences(rejected, later, others)
-}
-
 func summarizeProgress(in Instance, now time.Time) summary {
 	switch snapshot := in.Snapshot; {
 	case in.Standstill != nil:
-		return summary{headline: sentence(in.Standstill.Found), details: in.Standstill.Details, todo: in.Standstill.Fix.Advice()}
+		return summary{headline: sentence(in.Standstill.Found), details: in.Standstill.Details, todo: in.Standstill.Advice}
 	case snapshot != nil:
 		return summary{
 			headline: fmt.Sprintf("Publishing the initial snapshot: %d of about %d rows read.",
 				snapshot.Rows, snapshot.Estimate),
+			safe:    noneAtRisk,
 			details: []string{fmt.Sprintf("Reading %s; the log is read afterwards.", snapshot.Table)},
 		}
 	case len(in.Uncaptured) > 0:
 		return summary{headline: "Adding tables; the others are being published."}
 	case in.CaughtUp:
-		return summary{headline: caughtUp}
+		return summary{headline: caughtUp, safe: nothingToDo}
 	}
 	lag := in.Lag(now).Round(time.Millisecond)
 	inFlight := plural(in.InFlightEvents, "event")
-	return summary{headline: fmt.Sprintf("Publishing, %s behind, with %s in flight.", lag, inFlight)}
+	return summary{headline: fmt.Sprintf("Publishing, %s behind, with %s in flight.", lag, inFlight), safe: noneAtRisk}
 }
 
 // logExpiry returns a sentence if the database is about to delete unread log, and otherwise "".
@@ -295,13 +319,17 @@ func logExpiry(in Instance) string {
 	return fmt.Sprintf("In %s the database will delete log that outboxd still needs.", left)
 }
 
+// logExpires reports whether logExpiry matters. After a position fault, the log may be lost already.
+func (in Instance) logExpires() bool {
+	return logExpiry(in) != "" && fault.ExitCode(in.Err) != fault.ExitPosition
+}
+
 // withLogExpiry adds to a summary that the database is about to delete unread log, and how to put that off.
 func (s summary) withLogExpiry(in Instance) summary {
-	expiry := logExpiry(in)
-	if expiry == "" || fault.ExitCode(in.Err) == fault.ExitPosition { // the position may be lost already
+	if !in.logExpires() {
 		return s
 	}
-	if s.headline != expiry {
+	if expiry := logExpiry(in); s.headline != expiry {
 		s.details = append(slices.Clone(s.details), expiry)
 	}
 	if in.isPaused() {
@@ -339,7 +367,7 @@ func (s summary) withUncaptured(in Instance) summary {
 		return s
 	}
 	s.details = append(s.details, sentence(cause))
-	if !in.captureUnknown() {
+	if !in.captureUnknown() && in.risk() != uncapturedRisk { // otherwise withRisk says it
 		s.details = append(s.details, uncapturedRisk)
 	}
 	switch {
@@ -358,10 +386,10 @@ func (s summary) withUncaptured(in Instance) summary {
 	return s
 }
 
-// faultDetails returns what a fault says, except for its steps. risk applies if it states none of its own.
-func faultDetails(f *fault.Error, risk string) []string {
+// faultDetails returns what a fault says, except for its steps.
+func faultDetails(f *fault.Error) []string {
 	m := display.Of(f)
-	return slices.Concat(sentences(m.Found), m.Details, sentences(cmp.Or(f.Advice.Risk, risk)))
+	return slices.Concat(sentences(m.Found), m.Details, sentences(f.Advice.Risk))
 }
 
 // sentences makes a sentence of each clause that is not empty.

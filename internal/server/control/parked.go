@@ -217,7 +217,7 @@ func parkedEntry(p checkpoint.Parked, fix fault.Advice) ParkedEntry {
 		Detail: p.Detail,
 		Since:  p.Since,
 		Events: p.Events,
-		Steps:  fix.Fix,
+		Steps:  entrySteps(fix, &p),
 	}
 }
 

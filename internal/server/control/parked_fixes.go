@@ -35,13 +35,36 @@ type parkedFixes struct {
 func (p parkedFixes) oldest(entries []checkpoint.Parked) fault.Advice {
 	oldest := slices.MinFunc(entries, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
 	fix := p.of(context.Background(), oldest)[0]
+	canSkip := canSkipFirst(fix, &oldest)
 	switch last := &fix.Fix[len(fix.Fix)-1]; {
 	case endsWithRelease(fix, &oldest):
 		last.Commands = []string{"outboxd parked release --all"}
 	case len(last.Commands) > 0: // a drop
 		*last = fault.Step{Text: "Then drop them, as this command shows:", Commands: []string{"outboxd parked list"}}
+		return fix
+	}
+	switch {
+	case len(entries) > 1:
+		return fault.Join(fix, fault.Run("To see the other entries and their fixes, run:", "outboxd parked list"))
+	case canSkip:
+		return fault.Join(fix, fault.Run("If the event cannot be fixed, this command shows how to skip it:", "outboxd parked list"))
 	}
 	return fix
+}
+
+// canSkipFirst reports whether one event is to blame for an entry, and a release can leave that out.
+func canSkipFirst(fix fault.Advice, e *checkpoint.Parked) bool {
+	return endsWithRelease(fix, e) && !e.Whole && e.Event != "" && e.Reason != sink.ReasonNotDue
+}
+
+// entrySteps returns what the parked commands print below an entry.
+func entrySteps(fix fault.Advice, e *checkpoint.Parked) fault.Steps {
+	steps := fault.Join(fault.Text(fix.Risk), fix)
+	if canSkipFirst(fix, e) {
+		skip := " --skip " + cmdline.ShellQuote(cmdline.EventID(e.Event)) + " --reason " + cmdline.ShellWord(e.Reason)
+		steps = fault.Join(steps, fault.Run("If no consumer needs the rejected event, skip it and publish any behind it:", parking.ReleaseCommand(e.ID)+skip))
+	}
+	return steps.Fix
 }
 
 // of returns the fix of each entry.

@@ -173,11 +173,11 @@ func TestInstanceSaysOnlyWhatItKnows(t *testing.T) {
 		want     answers
 	}{
 		{"active", func(in *instance) { in.start() },
-			true, "Publishing, with 1 event parked.", answers{ok, ok, ok, ok, ok, notPaused, noEvent}},
+			true, "1 event is parked: event e7 in outbox is too large.", answers{ok, ok, ok, ok, ok, notPaused, noEvent}},
 		{"standby", func(in *instance) { in.LoseLease(true); in.start() },
-			true, "Standing by while another instance is active.", all(askTheActive)},
+			true, "This instance is a standby", all(askTheActive)},
 		{"standby that was active", func(in *instance) { in.start().LoseLease(true) },
-			true, "Standing by while another instance is active.", all(askTheActive)},
+			true, "This instance is a standby", all(askTheActive)},
 		{"starting", func(in *instance) { in.databaseHangs.Store(true); in.start() },
 			false, "Starting.", answers{unread, unread, queued, queued, notYet, unread, unread}},
 		{"paused", func(in *instance) { in.start().ask("/actions/pause", "{}") },
@@ -219,7 +219,7 @@ func TestInstanceSaysOnlyWhatItKnows(t *testing.T) {
 				}
 			}
 			_, status := in.ask("/status", "")
-			expect.Equal(t, "it says that it speaks only for itself", strings.Contains(status, "only for itself"), strings.HasPrefix(state.name, "standby"))
+			expect.Equal(t, "it says that it speaks only for itself", strings.Contains(status, "Only the active instance knows"), strings.HasPrefix(state.name, "standby"))
 		})
 
 		const entry = `{"id":"orders/7"}`

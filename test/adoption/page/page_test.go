@@ -243,18 +243,23 @@ func TestPageShowsHeadlineAndCommandsOfEachState(t *testing.T) {
 			[]string{"Held", "next automatic retry", "Raise max.message.bytes", "outboxd skip --id '" + strings.ReplaceAll(markup, "'", `'\''`) + "'", "outboxd resume", "retries now"}},
 		{"paused", "warn", "Publishing is paused.", admin.Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: "paused", Paused: &checkpoint.Paused{By: "ann@box", Why: markup, At: time.Now()}}},
 			[]string{"Paused", "Paused by ann@box", markup, "Watch the disk.", "outboxd resume"}},
+		{"standby", "neutral", "This instance is a standby, and the active one is on web-2.", admin.Instance{Status: pipeline.Status{State: "standby", Active: &pipeline.ActiveInstance{Host: "web-2"}}},
+			[]string{"Standby", "run this on web-2:", "outboxd status"}},
 		{"blocked", "warn", "A partition accepts no writes.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition accepts no writes", BlockerFix: fault.Do("Check its brokers."),
 			OldestInFlight: &sink.Unanswered{Topic: "orders", ID: markup, Since: time.Now().Add(-9 * time.Second), Tries: 5, Err: "NOT_ENOUGH_REPLICAS"}}},
 			[]string{"Longest in flight", "for orders/0", "5 failed attempts", "NOT_ENOUGH_REPLICAS", markup}},
-		{"parked", "warn", "Publishing, with 9 events parked.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), CaughtUp: true, ParkedEvents: 9, Parked: []checkpoint.Parked{
-			{ID: "orders/" + markup, Topic: "orders", Events: 7, Since: time.Now(), Reason: "too_large"}, {Topic: "invoices", Events: 2, Since: time.Now(), Reason: "bad_topic"},
-		}}}, []string{"outboxd parked release --all", "in 2 entries", "too_large", "orders/" + markup, "invoices (key hidden)", "bad_topic"}},
+		{"parked", "warn", "9 events are parked: event 7 in outbox is too large.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), CaughtUp: true, ParkedEvents: 9, Parked: []checkpoint.Parked{
+			{ID: "orders/" + markup, Topic: "orders", Table: "outbox", Event: "7", Events: 7, Since: time.Now().Add(-time.Minute), Reason: "too_large"}, {Topic: "invoices", Events: 2, Since: time.Now(), Reason: "bad_topic"},
+		}}}, []string{"Needs attention", "9 events parked", "outboxd parked release --all", "in 2 entries", "too_large", "orders/" + markup, "invoices (key hidden)", "bad_topic"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := c.report
 			r.Name, r.Version, r.Since = "orders", "1.0.0", time.Now().Add(-time.Minute)
 			b := visit(t, serve(t, func() admin.Instance { return r }))
 			want(t, b.eval(t, "document.body.innerText"), c.parts...)
+			if text := b.eval(t, "document.body.innerText"); strings.Contains(strings.ToLower(text), "caught up") {
+				t.Errorf("the page says that it is caught up: %s", text)
+			}
 			if got := b.eval(t, "document.getElementById('headline').textContent"); got != c.headline {
 				t.Errorf("headline %q, want %q", got, c.headline)
 			}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -65,12 +65,17 @@ func TestRollingUpdateCausesNoDuplicates(t *testing.T) {
 func TestStandbyTakesOver(t *testing.T) {
 	e2e.EachParallel(t, e2e.AllDatabases(1), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics().SmallWindow()
-		first := f.StartActive()
 		f.EnableCommands()
+		first := f.StartActive()
+		f.EnableCommands() // on another address
 		second := f.Start()
 		f.WaitState(second, "standby")
 		requireNoServerErrors(f)
-		requireStandbyNames(f, first)
+		requireStandbyNames(f, second, first)
+		for _, step := range [][2]string{{"pause", "paused"}, {"resume", "active"}} {
+			f.PasteShell(f.CommandsOf(f.RunProcess(1, step[0], "--yes"))[0])
+			f.WaitState(first, step[1])
+		}
 		requireTakeover(f, first, second, syscall.SIGTERM, 0)
 	})
 }
@@ -84,17 +89,58 @@ func TestStandbyTakesOverAfterCrash(t *testing.T) {
 	})
 }
 
-func requireStandbyNames(f *e2e.Fixture, active *harness.Process) {
-	f.T.Helper()
-	want := `the instance at (localhost|127\.0\.0\.1)`
-	if f.IsPostgres() {
-		host, err := os.Hostname()
-		if err != nil {
-			f.T.Fatal(err)
+// No event makes the new holder save. With three instances, the lease also passes a standby by.
+//
+//test:tier nightly
+func TestStandbyNamesTheInstanceThatTookOver(t *testing.T) {
+	e2e.EachParallel(t, e2e.AllDatabases(1), func(t *testing.T, v e2e.Variant) {
+		for _, mode := range []string{"idle", "paused", "idle exactly-once", "paused exactly-once"} {
+			t.Run(mode, func(t *testing.T) {
+				v := v
+				exactlyOnce := strings.HasSuffix(mode, "exactly-once")
+				if exactlyOnce {
+					v.Store = e2e.InTopic
+				}
+				f := e2e.NewFixture(t, v)
+				if exactlyOnce {
+					f.ExactlyOnce()
+				}
+				f.WithTopics().EnableCommands()
+				first, state := f.StartActive(), "active"
+				if strings.HasPrefix(mode, "paused") {
+					f.Run(0, "pause", "--yes")
+					state = "paused"
+				}
+				var standbys []*harness.Process
+				for range 2 {
+					f.EnableCommands()
+					p := f.Start()
+					requireStandbyNames(f, p, first)
+					standbys = append(standbys, p)
+				}
+
+				first.Stop(t)
+				holder := -1
+				harness.Eventually(t, "a standby takes over", func() bool {
+					holder = slices.IndexFunc(standbys, func(p *harness.Process) bool { return p.Status()["state"] == state })
+					return holder >= 0
+				})
+				requireStandbyNames(f, standbys[1-holder], standbys[holder])
+			})
 		}
-		want = fmt.Sprintf("process %d on %s", active.PID(), regexp.QuoteMeta(host))
+	})
+}
+
+// requireStandbyNames waits until the status of a standby says where the active instance is.
+func requireStandbyNames(f *e2e.Fixture, standby, active *harness.Process) {
+	f.T.Helper()
+	host, err := os.Hostname()
+	if err != nil {
+		f.T.Fatal(err)
 	}
-	e2e.PrintedFix(f.T, f.RunProcess(1, "pause", "--yes"), `Send the command to the active instance, last seen as (`+want+`) \(database session \d+\)`)
+	want := fmt.Sprintf("This instance is a standby, and the active one is on %s at %s.", host, strings.TrimPrefix(active.HTTP, "http://"))
+	f.WaitState(standby, "standby")
+	harness.Eventually(f.T, "the standby says: "+want, func() bool { return standby.Status()["headline"] == want })
 }
 
 func requireTakeover(f *e2e.Fixture, first, second *harness.Process, end syscall.Signal, maxDups int) {

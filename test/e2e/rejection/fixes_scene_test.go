@@ -205,10 +205,10 @@ func (s *scene) pasteKafkaCommand() {
 	harness.RunKafkaFix(s.T, s.listed)
 }
 
-// printedRelease returns the command with which the fix ends.
+// printedRelease returns the command with which the fix ends. Only the alternative of skipping the event follows it.
 func (s *scene) printedRelease() string {
 	s.T.Helper()
-	lines := e2e.PastedLines(s.listed)
+	lines := slices.DeleteFunc(e2e.PastedLines(s.listed), func(line string) bool { return strings.Contains(line, " --skip ") })
 	require.Equal(s.T, "the fix has commands", len(lines) > 0, true)
 	expect.Contains(s.T, "the last command", lines[len(lines)-1], "outboxd parked release")
 	return lines[len(lines)-1]

@@ -56,6 +56,7 @@ function severity(s) {
 function stateLabel(s) {
   if (s.state === 'active' && !s.ready) return 'Not ready';
   if (s.state === 'active' && s.blocked) return 'Waiting';
+  if (s.state === 'active' && severity(s) !== 'good') return 'Needs attention';
   return stateLabels[s.state] || s.state;
 }
 
@@ -125,9 +126,16 @@ function retentionNote(source, now) {
   return `checked ${elapsed(source.asked_at, now)} ago`;
 }
 
+// Beside a problem, "caught up" would read as if all were well. Parked events have no lag, but are not published.
+function lagText(s) {
+  if (s.caught_up && s.parked) return plural(s.parked.events, 'event') + ' parked';
+  if (s.caught_up) return severity(s) === 'good' ? 'caught up' : duration(0);
+  return s.state !== 'active' && !s.positions.saved ? '–' : duration(s.lag_seconds);
+}
+
 function renderCounters(s, samples, now) {
   const rate = n => number(n) + ' events/s';
-  setText('lag', s.caught_up ? 'caught up' : s.state !== 'active' && !s.positions.saved ? '–' : duration(s.lag_seconds));
+  setText('lag', lagText(s));
   setText('rate', rate(samples.at(-1)?.rate ?? 0));
   renderChart('lag', 'Lag', samples, duration, 1);
   renderChart('rate', 'Throughput', samples, rate, 1);
