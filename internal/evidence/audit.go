@@ -32,6 +32,7 @@ type Audit struct {
 	census       *tally.Census
 	tables       map[string]*auditedTable
 	cleanup      Cleanup
+	erasures     []*Erasure
 
 	copies copyEnds     // where the records end that a mirror has copied from an earlier place
 	noted  verdictNotes // what the verdicts so far show about the connector as a whole
@@ -66,6 +67,7 @@ type Row struct {
 type Traits = tally.Traits
 
 // NewAudit returns an audit without rows, for the checkpoint of p. cleanup says which rows purging may have deleted.
+// It knows the erased rows if p consults the loss note.
 func NewAudit(p *Proof, cleanup Cleanup) *Audit {
 	a := &Audit{
 		initialProof: p,
@@ -79,6 +81,7 @@ func NewAudit(p *Proof, cleanup Cleanup) *Audit {
 		a.census.SetPurgeCutoff(time.Now().Add(-*age))
 	}
 	a.addSkipped()
+	a.addErasures()
 	return a
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/outboxd/outboxd/source/creation"
 )
 
-// MaxErased is how many deleted rows are taken for single cases, such as an erasure on a customer's request, rather
-// than for the application's habit. Up to it a recovery goes on, and beyond it an operator must accept the gap. It is a
+// MaxErased is how many deleted rows are taken for single cases, such as an operator's own DELETE, rather
+// than for the application's habit. The rows of an Erasure do not count. Up to it a recovery goes on, and beyond it an operator must accept the gap. It is a
 // judgement: a habit, even one that concerns only a rare type of event, soon exceeds it.
 const MaxErased = 10
 
@@ -186,7 +186,7 @@ func (a *Audit) entries(app Application) map[string]*entryRows {
 		s := a.census.Summary(name)
 		emptiedByPurge := s.LacksNewestRow() && a.cleanup.accountsForNewestRow(s)
 		hasRowsSinceStart := t.notLeftOut > 0
-		e.inUse = e.inUse || hasRowsSinceStart || emptiedByPurge
+		e.inUse = e.inUse || hasRowsSinceStart || emptiedByPurge || s.AnyErased
 		if few, fewYoung := lacksFewRows(s.Gone, erased); a.mayLackReadRow(name) && !few {
 			e.mayHaveDeletions = true
 			e.mayLackYoungRows = e.mayLackYoungRows || !fewYoung
@@ -205,10 +205,10 @@ func (a *Audit) mayLackReadRow(table string) bool {
 	return hasHadRows && !s.Intact
 }
 
-// AnyDeleted reports whether one of the selected tables may lack a row that was read.
+// AnyDeleted reports whether one of the selected tables may lack a row that was read, even an erased one.
 func (a *Audit) AnyDeleted(selects func(table string) bool) bool {
 	for name := range a.tables {
-		if selects(name) && a.mayLackReadRow(name) {
+		if selects(name) && (a.mayLackReadRow(name) || a.census.Summary(name).AnyErased) {
 			return true
 		}
 	}

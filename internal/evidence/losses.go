@@ -24,6 +24,8 @@ import (
 // ledger has their period, so the note has only the consent. Each period, incident and break is identified by a hash,
 // its key. An Offer is one name for the keys of a topic's incidents and breaks, or else of some periods.
 //
+// It also has the rows that were deleted on request; see Erasure.
+//
 // The note is stored beside the checkpoint, because `outboxd purge` has no lease. The zero value is empty. It is not
 // safe for concurrent use.
 type Losses struct {
@@ -41,6 +43,8 @@ type storedLosses struct {
 	// Copies says how far a mirror has copied an earlier place's records, so that the rows after that are known to be
 	// missing. It is stored because the rows that showed it may have been purged.
 	Copies copyEnds `json:"copies,omitempty"`
+	// Erasures are in the order of their times. They have a limit of their own, so that they displace no missing row.
+	Erasures []*Erasure `json:"erasures,omitempty"`
 }
 
 // ParseLosses decodes the result of Encode, or "". With an error, it returns an empty note.
@@ -51,6 +55,7 @@ func ParseLosses(text string) (*Losses, error) {
 	}
 	l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool { return i == nil })
 	l.stored.Breaks = slices.DeleteFunc(l.stored.Breaks, func(b *topicBreak) bool { return b == nil })
+	l.stored.Erasures = slices.DeleteFunc(l.stored.Erasures, func(e *Erasure) bool { return e == nil })
 	return l, nil
 }
 
@@ -179,6 +184,12 @@ func (l *Losses) forgetOldest() {
 	}
 }
 
+// size returns the number of bytes that maxLossBytes limits.
+func (s storedLosses) size() int {
+	s.Erasures = nil
+	return len(ledger.JSON(s))
+}
+
 // maxLossBytes limits the note, which is stored as one record. It is a quarter of Kafka's default limit of 1 MiB, a
 // margin that is a judgement. A note up to this size is stored unchanged, and a larger one loses detail in shrink.
 const maxLossBytes = 256 << 10
@@ -194,16 +205,16 @@ func (l *Losses) Encode() string {
 // to 6. A given-up list is dropped instead, because nobody has consented to losing 4 to 6. Last, it drops the oldest of
 // the other consents.
 func (l *Losses) shrink() {
-	if len(ledger.JSON(l.stored)) > maxLossBytes {
+	if l.stored.size() > maxLossBytes {
 		l.stored.Copies = nil
 	}
-	if len(ledger.JSON(l.stored)) > maxLossBytes {
+	if l.stored.size() > maxLossBytes {
 		l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool { return i.GivenUp && !i.Rows.IDs.IsZero() })
 		for _, i := range l.stored.Incidents {
 			i.forgetList()
 		}
 	}
-	excess := len(ledger.JSON(l.stored)) - maxLossBytes
+	excess := l.stored.size() - maxLossBytes
 	drops := func(givenUp bool, entry any) bool {
 		if !givenUp || excess <= 0 {
 			return false

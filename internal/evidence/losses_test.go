@@ -124,7 +124,7 @@ func TestConsentDoesNotCoverALossThatHasGrown(t *testing.T) {
 			expect.Equal(t, "the name is known", c.losses.Knows(c.offers(), name), false)
 			require.Equal(t, "the name gives it up", c.losses.GiveUp(c.offers(), name), false)
 			expect.Equal(t, "the decisions have changed", c.losses.Decisions() != decisions, true)
-			expect.Contains(t, "events", c.offers()[0].Events, fmt.Sprintf("(%d)", len(numbers(tc.first))+1))
+			expect.Contains(t, "events", c.offers()[0].Events, fmt.Sprintf(" %d rows", len(numbers(tc.first))+1))
 		})
 	}
 }
@@ -197,7 +197,7 @@ func TestAdviceNamesWhatGivingUpCovers(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []statusCase{
 		{"a move", serial, history{publish("1"), moveTo("b")}, "Once consumers have read"},
-		{"a listed loss", serial, history{loseMany("1")}, "Only if no consumer still needs"},
+		{"a listed loss", serial, history{loseMany("1")}, "If no consumer needs"},
 		{"a loss with ids", untimed, history{loseMany("10-2010/2")}, "has an id from 10 to 2010, even if"},
 		{"a loss with times", uuids, history{loseMany("10-2010/2")}, "has a creation time from 1999-01-01 00:00:10 to 1999-01-01 00:33:30, even if"},
 		{"a loss without bounds", keyless, history{loseMany("1-16001")}, "both --give-up and --older-than"},

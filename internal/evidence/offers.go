@@ -91,8 +91,11 @@ func (o *Offer) describeLoss(topic string) string {
 	for _, i := range o.incidents {
 		rows += i.Count
 	}
+	if o.breaks == nil && rows == 1 {
+		return "the event of 1 row that belongs in " + describeTopic(topic)
+	}
 	if o.breaks == nil {
-		return fmt.Sprintf("the events that %s was seen to lack (%d)", describeTopic(topic), rows)
+		return fmt.Sprintf("the events of %d rows that belong in %s", rows, describeTopic(topic))
 	}
 	last := slices.MaxFunc(o.breaks, func(a, b *topicBreak) int { return a.At.Compare(b.At) })
 	text := fmt.Sprintf("the events that %s lost before %s", describeTopic(topic), last.At.Format("2006-01-02 15:04:05 UTC"))
@@ -180,18 +183,18 @@ func (o *Offer) hasAny(keys map[string]bool) bool {
 var verifyFix = fault.Run("This command lists the missing events, and prints the one that publishes them:", "outboxd verify")
 
 func givingUpMissing(events string) string {
-	return "Only if no consumer still needs " + events + ", give them up, which ends the alarm and lets purging delete their rows:"
+	return "If no consumer needs " + events + ", end the alarm and let purging delete their rows:"
 }
 
 // Alarm is what an instance's status says about some offers whose events are missing.
 func Alarm(missing []Offer) (alarm fault.Advice) {
 	giveUp := "outboxd purge"
 	for _, o := range missing {
-		alarm = fault.Join(alarm, fault.Detail("Missing from Kafka: %s.", o.Events))
+		alarm = fault.Join(alarm, fault.Detail("Kafka lacks %s.", o.Events))
 		giveUp += " --give-up " + o.Name
 	}
-	return fault.Join(alarm, fault.Detail("Do not delete outbox rows: they may be the only copy of those events."),
-		verifyFix, fault.Run(givingUpMissing("the events"), giveUp))
+	return fault.Join(alarm, fault.Detail("Consumers may lack those events. Do not delete outbox rows, which may be the only copy."),
+		verifyFix, fault.Run(givingUpMissing("these events"), giveUp))
 }
 
 // Advise gives both ways forward for the rows of some offers. flags are added to the command that gives them up.
@@ -276,11 +279,11 @@ func (o Offer) Bounds() (steps fault.Advice) {
 		if !i.Rows.MaxCreated.IsZero() {
 			bounds = append(bounds, "a creation time from "+i.MinCreated.Format(time.DateTime)+" to "+i.Rows.MaxCreated.Format(time.DateTime))
 		}
-		text := fmt.Sprintf("Giving up %s covers every row of %s that belongs in topic %q and has %s, even if Kafka loses its record later.", o.Name, i.Table, i.Topic, strings.Join(bounds, " and "))
+		text := fmt.Sprintf("--give-up %s covers every row of %s that belongs in topic %q and has %s, even if Kafka loses its record later.", o.Name, i.Table, i.Topic, strings.Join(bounds, " and "))
 		if len(bounds) == 0 { // see Losses.consentHolds
-			text = fmt.Sprintf("Giving up %s covers every row of %s that belongs in topic %q, but only in a purge that has both --give-up and --older-than.", o.Name, i.Table, i.Topic)
+			text = fmt.Sprintf("--give-up %s covers every row of %s that belongs in topic %q, but only in a purge that has both --give-up and --older-than.", o.Name, i.Table, i.Topic)
 		}
-		steps = fault.Join(steps, fault.Do("The missing rows are too many to list. %s", text))
+		steps = fault.Join(steps, fault.Do("The missing rows are too many to list, so %s", text))
 	}
 	return steps
 }

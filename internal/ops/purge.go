@@ -26,6 +26,7 @@ import (
 // PurgeOptions holds the options of Purge, which sets Select, LoadClocks and OnceParked itself.
 type PurgeOptions struct {
 	purge.Options
+	ErasureOptions
 	Table  *config.Table // the only table to purge, or nil for all
 	Reason string        // for the audit log
 	Warned bool          // the result of WarnBeforePurge
@@ -85,7 +86,12 @@ func Purge(ctx context.Context, p *wiring.Parts, o PurgeOptions, log *zap.Logger
 	if o.Warned {
 		comparer.RuledOut = nil
 	}
-	results, err := purge.Run(ctx, connector, o.Options)
+	var results []*purge.TableResult
+	if o.Erases() {
+		results, err = erase(ctx, p, connector, o, log)
+	} else {
+		results, err = purge.Run(ctx, connector, o.Options)
+	}
 	if err == nil && o.Table != nil && len(selection.tables) == 0 && !o.OnlyGiveUp {
 		err = fault.Config(fault.CodeTableMissing, "Correct the name.", nil,
 			"--table %s matches no usable table", o.Table)
@@ -118,6 +124,7 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 		Offsets:    comparer,
 		Compare:    comparer.Compare,
 		Announce:   m.SavePurgeNote,
+		LastPurge:  m.LoadPurgeNote,
 		Losses:     m.LossStore(),
 		TableFlag:  PurgeTableFlag(p.Config),
 	}
@@ -305,6 +312,9 @@ func describePurgeOptions(o PurgeOptions) string {
 	text := fmt.Sprintf("rows older than %s", o.OlderThan)
 	if o.OnlyGiveUp {
 		text = "no rows"
+	}
+	if o.Erases() {
+		text += " that --aggregate or --where selects"
 	}
 	if len(o.GiveUp) > 0 {
 		text += ", giving up " + strings.Join(o.GiveUp, " and ")

@@ -129,6 +129,13 @@ func (m Maintenance) SavePurgeNote(ctx context.Context, cutoff time.Time) error 
 	return nil
 }
 
+// LoadPurgeNote returns what SavePurgeNote has recorded.
+func (m Maintenance) LoadPurgeNote(ctx context.Context) (checkpoint.PurgeNote, error) {
+	store := m.newStore()
+	note, err := store.LoadPurgeNote(ctx)
+	return note, errors.Join(err, store.Close())
+}
+
 // CheckMaintenanceURL returns a fault if the server rejects a parameter of OUTBOXD_MAINTENANCE_URL. Only Postgres
 // receives parameters that the configuration has not validated.
 func (p *Parts) CheckMaintenanceURL(ctx context.Context, log *zap.Logger) error {

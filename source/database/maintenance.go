@@ -90,6 +90,9 @@ type CandidateQuery struct {
 	OlderThan time.Duration
 	// Unmarked, if not nil, selects only the rows that this Marker has yet to mark. It must come from the same table.
 	Unmarked Marker
+	// IDs, if not nil, selects only the rows with these ids, as a Candidate has them. The server may compare them more
+	// loosely. One statement reads them all, even if it has to scan the table, so the page is the last unless it is full.
+	IDs [][]byte
 	// Partition, if not "", is the Name of the only partition to read.
 	Partition string
 	// StopAtYoung ends the scan at the first row that is too young, if an index orders the rows roughly by age.

@@ -150,12 +150,35 @@ func inCondition(column source.Column, values []string, mysql bool) string {
 			return ""
 		}
 	}
+	return quoteName(column.Name, mysql) + " IN (" + strings.Join(literals, ", ") + ")"
+}
+
+func quoteName(name string, mysql bool) string {
 	quote := `"`
 	if mysql {
 		quote = "`"
 	}
-	name := quote + strings.ReplaceAll(column.Name, quote, quote+quote) + quote
-	return name + " IN (" + strings.Join(literals, ", ") + ")"
+	return quote + strings.ReplaceAll(name, quote, quote+quote) + quote
+}
+
+// DeleteStatement returns the SQL that deletes the rows with some ids. It is "" if there are none, or if one would need
+// escaping.
+func DeleteStatement(t *source.Table, idColumn string, ids [][]byte, mysql bool) string {
+	if len(ids) == 0 {
+		return ""
+	}
+	column := t.Columns[t.Column(idColumn)]
+	values := make([]string, len(ids))
+	for i, id := range ids {
+		if values[i] = string(id); column.Kind == source.Bytes {
+			values[i] = "0x" + hex.EncodeToString(id)
+		}
+	}
+	condition := inCondition(column, values, mysql)
+	if condition == "" {
+		return ""
+	}
+	return "DELETE FROM " + quoteName(t.Schema, mysql) + "." + quoteName(t.Name, mysql) + " WHERE " + condition
 }
 
 var (

@@ -37,6 +37,8 @@ type Selector interface {
 	Preview(Absence) Prospect
 	// Absent is called once for each row without a record.
 	Absent(Absence) (Choice, error)
+	// WasErased reports whether outboxd has deleted the row of a record with this id on request.
+	WasErased(id []byte) bool
 }
 
 // A Prospect is what a row without a record means for the order of the other rows of its key.
@@ -135,7 +137,7 @@ type Gap struct {
 	// Completed counts the absent rows of the log for which the table has other values, apart from an erased payload. It
 	// is 0 with PreferTable.
 	Completed int64
-	// Extra counts the records without a row.
+	// Extra counts the records without a row, unless that was erased.
 	Extra Examples
 	// Orphans says where the extra records lie among the others. If all are old, a cleanup job can explain them.
 	Orphans evidence.Orphans

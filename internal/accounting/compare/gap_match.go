@@ -146,8 +146,10 @@ func (f *gapFinder) addUndoneRecords(g *group, rows []candidate, unmatched []obs
 func (f *gapFinder) addExtraRecords(g *group, extra []observed) error {
 	for i := range extra {
 		record := &extra[i]
-		f.gap.Extra.Add(f.names[g.topic], g.id)
-		f.orphans.addOrphan(g.topic, record)
+		if !f.WasErased(g.id) {
+			f.gap.Extra.Add(f.names[g.topic], g.id)
+			f.orphans.addOrphan(g.topic, record)
+		}
 		if err := f.addRanked(g, record.key, record.at, origin{table: noTable}, noLocation); err != nil {
 			return err
 		}

@@ -159,6 +159,8 @@ func (s recordingSelector) Delivered(o evidence.Row) error {
 	return nil
 }
 
+func (recordingSelector) WasErased([]byte) bool { return false }
+
 func (recordingSelector) Preview(a Absence) Prospect {
 	if a.Record == evidence.MayBeGone && a.At.Before(noon) {
 		return WasSent

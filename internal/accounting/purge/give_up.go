@@ -108,7 +108,7 @@ func (r *run) noteNamedBreaks(ctx context.Context, proof Proof) error {
 
 // unknownName lists the names that can be given up. obstacle, unless it is nil, has prevented a survey.
 func unknownName(name string, offers []evidence.Offer, obstacle *fault.Error) error {
-	fix := fault.Do("Remove the flag: nothing is waiting to be given up.")
+	fix := fault.Do("Remove the flag: no rows are waiting for it.")
 	if len(offers) > 0 {
 		fix = fault.Join(fault.Detail("A name changes when more rows are found missing."), evidence.Advise(offers, ""))
 	}

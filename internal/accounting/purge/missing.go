@@ -35,6 +35,14 @@ func MissingError(results []*TableResult) error {
 		fault.Run("This command lists the missing events, and prints the one that publishes them:", "outboxd verify"))
 }
 
+// OtherLosses returns the topics' losses for which a purge has kept no old row.
+func OtherLosses(results []*TableResult) []evidence.Offer {
+	if len(results) == 0 {
+		return nil
+	}
+	return results[0].otherLosses
+}
+
 // reportOtherLosses adds to the first result the topics' losses that no old row has shown, as when the rows of the lost
 // records are still young. A purge would otherwise succeed for days.
 func (r *run) reportOtherLosses(ctx context.Context) error {

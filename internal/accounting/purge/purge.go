@@ -10,6 +10,8 @@
 // listed afterwards could follow both the checkpoint and the part of the log that the proof has read, and would look
 // delivered.
 //
+// [Erase] takes the same steps for the rows of a selection.
+//
 // A purge can be killed and repeated, and several can run at once. Its only state is the loss note; see keeper.
 package purge
 
@@ -17,6 +19,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/preflight"
@@ -58,6 +62,8 @@ type Connector struct {
 	// Announce durably records that rows are being purged, so that recover does not blame the application for their
 	// absence. It is called before the first deletion. cutoff is the latest creation time of those rows, or zero.
 	Announce func(ctx context.Context, cutoff time.Time) error
+	// LastPurge returns what was last announced. Only Erase uses it.
+	LastPurge func(ctx context.Context) (checkpoint.PurgeNote, error)
 }
 
 // A ProveFunc is an evidence.ProveFunc.
@@ -151,18 +157,39 @@ func (c Counts) Total() (n int64) {
 	return n
 }
 
-func (c Counts) add(other Counts) {
+// Add adds other counts.
+func (c Counts) Add(other Counts) {
 	for reason, n := range other {
 		c[reason] += n
 	}
 }
 
-// keptFixes says what to do about the kept rows that need an operator.
-var keptFixes = map[Reason]string{
-	Reason(evidence.ReasonAltered): "`outboxd verify` lists those whose records Kafka still has, and `outboxd replay --id ID` publishes one as it is now. If the updates are intended, set OUTBOXD_ON_UPDATE=ignore.",
-	Missing:                        "They may be the only copy of their events. Run `outboxd verify`, unless a warning has named the cause.",
-	Unverified:                     "Run `outboxd verify` first. With --since TIME or --from-id ID, `outboxd purge` deletes those after the first start and any gap. If updates are the cause, and are intended, set OUTBOXD_ON_UPDATE=ignore.",
+// mostUrgentFirst orders the reasons in keptFixes.
+var mostUrgentFirst = []Reason{
+	Reason(evidence.ReasonGap), Missing, database.DoubtUnlogged, Reason(evidence.ReasonParked), Reason(evidence.ReasonPending),
+	Reason(evidence.ReasonAltered), Unverified, Reason(evidence.ReasonLeftOut), Locked,
 }
 
+// keptFixes says what to do about kept rows.
+var keptFixes = map[Reason]fault.Advice{
+	Reason(evidence.ReasonGap):     fault.Run("This command finds the events that Kafka lacks, and asks before it publishes them:", "outboxd recover"),
+	Missing:                        fault.Run("The rows may be the only copy of their events. This command lists the missing events, and says what to do:", "outboxd verify"),
+	database.DoubtUnlogged:         checkUnknown,
+	Reason(evidence.ReasonParked):  fault.Run("This command says why the events are parked, and how to release or drop them:", "outboxd parked list"),
+	Reason(evidence.ReasonPending): fault.Run("A later purge deletes a pending row once it is published. This command shows whether the connector is publishing:", "outboxd status"),
+	Reason(evidence.ReasonAltered): fault.Join(
+		fault.Run("This command lists the altered rows, and prints the one that publishes them as they are now:", "outboxd verify"),
+		fault.Do("If the updates are intended, set OUTBOXD_ON_UPDATE=ignore.")),
+	Unverified: fault.Join(checkUnknown,
+		fault.Do("If you know that every row from some time or id on was published, add --since TIME or --from-id ID to `outboxd purge`. If intended updates are the cause, set OUTBOXD_ON_UPDATE=ignore.")),
+	Reason(evidence.ReasonLeftOut): fault.Do("If something else has published the rows from before the first start, such as a poller, add --include-left-out to delete them."),
+	Locked:                         fault.Do("The next purge deletes the locked rows."),
+}
+
+var (
+	checkUnknown       = fault.Run("This command looks for the unknown rows in Kafka:", "outboxd verify")
+	overwrittenKeysFix = fault.Do("Kafka has records with the ids of the altered rows, but with other keys, and the rows are purged once those have expired. Unless you have overwritten the keys, the records are another producer's, and the rows may be the only copy of their events.")
+)
+
 // WaiverText introduces TableResult.Waiver.
-const WaiverText = "Some of them may be kept only because a recovery has left them out, or because too many rows were updated to list them. They may also be the only copy of an event. If nobody needs them, delete them with:"
+const WaiverText = "Some rows stay only because a recovery did not publish them, or because too many rows were updated to list them. They may be the only copy of an event. If no consumer needs those events, this command deletes the rows:"

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -52,6 +53,8 @@ type TableResult struct {
 	UndatedCommand string            `json:"-"`
 	// Waiver, unless it is "", is a command that deletes some of the altered, missing or unverified rows.
 	Waiver string `json:"-"`
+	// Selected is nil unless the purge is an erasure.
+	Selected *Selected `json:"-"`
 	// Offers can give up the rows that are missing, or that went to an earlier place.
 	Offers []evidence.Offer `json:"-"`
 
@@ -61,15 +64,21 @@ type TableResult struct {
 	alteredOnPurpose bool
 }
 
-// Fix says what to do about the rows that were kept for a reason, unless Offers does. It may be "".
-func (r *TableResult) Fix(reason Reason) string {
-	switch {
-	case reason == Missing && len(r.Offers) > 0:
-		return ""
-	case reason == Reason(evidence.ReasonAltered) && r.alteredOnPurpose:
-		return "Records have their ids, but other keys, and the rows are purged once those have expired. Unless you have overwritten the keys, the records are another producer's, and the rows may be the only copy of their events."
+// Fix says what to do about the kept rows, apart from those of Offers and the skipped ones.
+func (r *TableResult) Fix() (steps fault.Advice) {
+	if r.hasUnlogged {
+		steps = cmdline.UnloggedFix()
 	}
-	return keptFixes[reason]
+	for _, reason := range mostUrgentFirst {
+		switch {
+		case r.Kept[reason] == 0, reason == Missing && len(r.Offers) > 0, reason == database.DoubtUnlogged && r.hasUnlogged:
+		case reason == Reason(evidence.ReasonAltered) && r.alteredOnPurpose:
+			steps = fault.Join(steps, overwrittenKeysFix)
+		default:
+			steps = fault.Join(steps, keptFixes[reason])
+		}
+	}
+	return steps
 }
 
 // PartitionResult says whether a partition was dropped, and if not, why.
@@ -96,8 +105,7 @@ func Changed(results []*TableResult) bool {
 
 // Run purges the selected tables once. After an error, the results say what was done until then.
 func Run(ctx context.Context, c Connector, o Options) ([]*TableResult, error) {
-	r := &run{Options: o, connector: c}
-	r.keeper = &keeper{connector: c, dryRun: o.DryRun, tables: r.selected}
+	r := newRun(c, o)
 	if o.OnlyGiveUp {
 		return nil, r.onlyGiveUp(ctx)
 	}
@@ -106,16 +114,8 @@ func Run(ctx context.Context, c Connector, o Options) ([]*TableResult, error) {
 		return nil, err
 	}
 	defer session.Close()
-	if len(o.GiveUp) > 0 {
-		if err := r.giveUpFirst(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if o.LoadClocks != nil {
-		r.clocks, err = o.LoadClocks(ctx)
-		if err != nil {
-			return nil, err
-		}
+	if err := r.begin(ctx); err != nil {
+		return nil, err
 	}
 	var results []*TableResult
 	for i, t := range r.tables {
@@ -157,6 +157,23 @@ type target struct {
 	result      TableResult
 	suspects    suspectedIDs
 	listedAhead *listedWindow // set by listAhead, until it is purged
+}
+
+func newRun(c Connector, o Options) *run {
+	r := &run{Options: o, connector: c}
+	r.keeper = &keeper{connector: c, dryRun: o.DryRun, tables: r.selected}
+	return r
+}
+
+// begin does what must precede the first verdict on a row of the open tables.
+func (r *run) begin(ctx context.Context) (err error) {
+	if len(r.GiveUp) > 0 {
+		err = r.giveUpFirst(ctx)
+	}
+	if err == nil && r.LoadClocks != nil {
+		r.clocks, err = r.LoadClocks(ctx)
+	}
+	return err
 }
 
 // open opens the session, and prepares its tables.
@@ -249,7 +266,7 @@ func (r *run) purgeRows(ctx context.Context, t *target, partition string) (remai
 		}
 		return r.deleteAtRate(ctx, t, rows, kept)
 	})
-	t.result.Kept.add(kept)
+	t.result.Kept.Add(kept)
 	return kept.Total(), err
 }
 

@@ -68,7 +68,7 @@ func (s *scan) noteWaiting(w window, kept Counts, decisions func() string) {
 		s.skip = skip{decisions: decisions(), expires: time.Now().Add(skipLifetime)}
 	}
 	s.skip.to, s.skip.kept = w.Next, maps.Clone(s.kept)
-	s.skip.kept.add(kept)
+	s.skip.kept.Add(kept)
 }
 
 // begin makes a sweep begin after its skip, if that still holds.
@@ -114,7 +114,7 @@ func (s *schedule) fail() {
 func (s *schedule) advance(w window, kept Counts) (total Counts) {
 	s.failed = false
 	current := w.scan
-	current.kept.add(kept)
+	current.kept.Add(kept)
 	current.cost += w.cost
 
 	deletedAny := int64(len(w.Rows)) > kept.Total()

@@ -75,7 +75,7 @@ func (r *run) handleWindow(ctx context.Context, t *target, window *listedWindow,
 		}
 		clear(earlier) // or the garbage collector would go on following their pointers
 		comparison.Wait()
-		kept.add(keptOfPart)
+		kept.Add(keptOfPart)
 		if comparisonErr != nil {
 			return comparisonErr
 		}

@@ -300,7 +300,7 @@ func (w *Worker) purge(ctx context.Context, win window, proof Proof) (searchTime
 			return 0, err
 		}
 		searchTime += time.Since(began)
-		kept.add(keptOfPart)
+		kept.Add(keptOfPart)
 		if err := w.delete(ctx, t, rows, kept); err != nil {
 			return 0, err
 		}
@@ -443,7 +443,7 @@ func (w *Worker) warn(t *table, kept Counts, proof Proof) {
 	w.warnOfOffers(t, proof)
 	for _, reason := range []Reason{Reason(evidence.ReasonAltered), Missing, Unverified} {
 		if kept[reason] > 0 && !needsNoWarning[reason] {
-			once("some rows are not purged, because "+keptWarnings[reason], zap.Stringer("fix", fault.Join(fault.Do("%s", keptFixes[reason]), waiver)))
+			once("some rows are not purged, because "+keptWarnings[reason], zap.Stringer("fix", fault.Join(keptFixes[reason], waiver)))
 		}
 	}
 }
@@ -473,5 +473,5 @@ var keptWarnings = map[Reason]string{
 	Reason(evidence.ReasonAltered): "Kafka does not have them as they are now",
 	Missing:                        "Kafka has no record with their payloads",
 	Earlier:                        "they were published before a move, and have no record here",
-	Unverified:                     "they are older than the checkpoint's ledger, or a recovery or many updates left them in doubt",
+	Unverified:                     "the checkpoint does not say whether they were published",
 }

@@ -1,10 +1,12 @@
 package accounting
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // eraseKeys delivers some events, and overwrites the key of five, as an erasure request does.
@@ -39,5 +41,50 @@ func TestErasedKeyExcusesNoLoss(t *testing.T) {
 		giveUpIn(t, f.purge(lost, e2e.RowCounts{"missing": 8}), 1)
 		f.retain()
 		f.purge(lost, e2e.RowCounts{"missing": 8})
+	})
+}
+
+func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
+
+//test:tier nightly=mysql,mariadb
+func TestErasureBesideAPair(t *testing.T) {
+	e2e.EachParallel(t, e2e.WithSharedCheckpoint("postgres", "mysql", "mariadb"), func(t *testing.T, v e2e.Variant) {
+		const customer = "customer-4711"
+		f := e2e.NewRecoveringFixture(t, v).WithWorkers()
+		f.WithDeadLetter()
+		f.WithLimitedTopics()
+		pair := f.StartPair()
+		for range 44 {
+			f.CommitEvent(customer, 0)
+			f.CommitEvent("CUSTOMER-4711", 0)
+		}
+		f.CommitEvent(customer, 21000)
+		harness.Eventually(t, "the event is parked", func() bool { return len(f.ParkedList()) == 1 })
+		traffic := f.StartLoad(50)
+
+		expect.Contains(t, "the question", f.AnswerInTerminal("no", "purge", "--aggregate", customer), `45 rows for topic "`+f.Topics[0])
+		expect.Contains(t, "an erasure of old rows", f.Run(0, "purge", "--aggregate", customer, "--older-than", "1d", "--yes"), "no row is old enough")
+		expect.Contains(t, "a dry run", f.Run(1, "purge", "--aggregate", customer, "--dry-run"), "would purge 44 of the 45")
+		expect.Equal(t, "rows before the erasure", f.RowsByAggregate("outbox")[customer], 45)
+
+		p := f.RunProcess(1, "purge", "--aggregate", customer, "--yes")
+		for _, text := range []string{"Purged 44 of the 45 matching rows.", "1 parked", "until about 20", "has a copy of 1 of them", "outboxd parked list"} {
+			expect.Contains(t, "the result", oneLine(p.Stdout()), text)
+		}
+		expect.Lacks(t, "the log", p.Log(), customer)
+		f.Run(0, "parked", "drop", f.Topics[0]+"/"+customer, "--yes", "--reason", "erasure")
+		_, statement, _ := strings.Cut(f.Run(1, "purge", "--aggregate", customer, "--yes"), "\n  DELETE ")
+		statement, _, _ = strings.Cut(statement, "\n")
+		f.Exec("DELETE " + statement)
+		expect.Contains(t, "a repeated erasure", f.Run(0, "purge", "--aggregate", customer, "--yes"), "no row matches")
+		f.StopLoad(traffic)
+
+		expect.Equal(t, "rows whose key differs only in case", f.MarkingCount("aggregate_id = 'CUSTOMER-4711'"), 44)
+		expect.Contains(t, "what check says about a recovery", f.Reported("table.recovery"), "nothing was found that would stop")
+		f.Verify(0, "--wait=30s")
+		for _, p := range pair {
+			expect.Equal(t, "ready", e2e.IsReady(p, "/readyz"), true)
+			expect.Lacks(t, "an instance's log", p.Log(), "not purged")
+		}
 	})
 }

@@ -25,7 +25,7 @@ func (f purging) requireGivesUp(command string) {
 	rows := f.RowsByAggregate("outbox")
 	expect.Contains(f.T, "the offers", offers(), command)
 	f.Paste(command)
-	expect.Contains(f.T, "the offers afterwards", offers(), "nothing is waiting to be given up")
+	expect.Contains(f.T, "the offers afterwards", offers(), "no rows are waiting for it")
 	f.RequireRows("outbox", rows)
 }
 

@@ -48,7 +48,7 @@ func TestPurgeKeepsPendingParkedDroppedAndLeftOutRows(t *testing.T) {
 		requirePurgeError(f, 2, nil, "config_invalid", "--yes")
 		f.RequireRows("outbox", e2e.RowCounts{"before": 5, "parked": 3, "dropped": 2, "delivered": 40, "young": 1})
 		command := f.RunProcess(0, "purge", "--older-than", "1d", "--yes", "--batch-size", "7", "--rate", "1000", "--reason", "weekly")
-		if out := command.Stdout(); !strings.HasPrefix(out, "Purged 40 rows, and kept 10 old rows.\n") || !strings.Contains(out, "3 parked") {
+		if out := command.Stdout(); !strings.HasPrefix(out, "Purged 40 rows from ") || !strings.Contains(out, "and kept 10 old rows.") || !strings.Contains(out, "3 parked") {
 			t.Errorf("purge printed %s", out)
 		}
 		if log := command.Log(); strings.Count(log, `"audit"`) != 1 || !strings.Contains(log, "weekly") || !strings.Contains(log, "40 deleted") {

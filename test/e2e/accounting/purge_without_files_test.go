@@ -66,7 +66,7 @@ func TestBacklogIsComparedWithinTheMemoryBudget(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 			expect.Equal(t, "exit code", p.Wait(t), 0)
-			expect.Contains(t, "the output", p.Stdout(), "would keep 3 old rows")
+			expect.Contains(t, "the output", p.Stdout(), "3 old rows")
 			expect.AtMost(t, "peak RSS of the command", peak, memoryBudget)
 
 			p = f.StartActive("OUTBOXD_PURGE_AFTER=1d")

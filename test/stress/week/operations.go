@@ -75,7 +75,7 @@ func (o *Outbox) PurgeDryRun(t testing.TB) Cost {
 	t.Helper()
 	old := o.ensureOldRows(t)
 	c := o.measureCommand(t, "purge", "--dry-run", "--older-than", o.age.String())
-	expect.AtLeast(t, "rows that would be deleted", numberIn(t, c.Output, `would delete ([\d,]+) rows`), old)
+	expect.AtLeast(t, "rows that would be deleted", numberIn(t, c.Output, `would purge ([\d,]+) rows`), old)
 	return c
 }
 

@@ -41,6 +41,9 @@ type Census struct {
 	cutoff  time.Time // see SetPurgeCutoff
 	skipped map[string]skips
 
+	erasures  map[string][]Erasure
+	erasedIDs map[uint64]bool // their hashes
+
 	// These describe the rows that were read.
 	lastCommit int64            // the latest commit time in any table
 	newest     map[string]int64 // by the name of a creation time column, the latest value in any table
@@ -62,6 +65,7 @@ type tableCensus struct {
 
 	// These serve Gone.
 	skips      skips
+	erased     erasures
 	withheld   map[uint64]bool // the hashes of the rows with that standing
 	newestFrom int64           // the lowest key of the newest rows that were read
 	cachedGone *Gone           // nil until gone is called
@@ -89,6 +93,9 @@ func NewCensus(t Tally, columns ColumnsFunc) *Census {
 		tables:  map[string]*tableCensus{},
 		skipped: map[string]skips{},
 		newest:  map[string]int64{},
+
+		erasures:  map[string][]Erasure{},
+		erasedIDs: map[uint64]bool{},
 	}
 	for _, counted := range t.tables {
 		c.lastCommit = max(c.lastCommit, counted.lastCommit)
@@ -119,6 +126,10 @@ func (c *Census) ensureTable(l *layout) *tableCensus {
 	}
 	t.whole.read = total(t.spans)
 	t.newestFrom = firstOfNewest(t.spans)
+	t.erased.absent = map[uint64]int64{}
+	for _, e := range c.erasures[l.name] {
+		t.expectErased(e)
+	}
 	return t
 }
 
@@ -203,10 +214,11 @@ func (c *Census) Include(table *source.Table) { c.ensureTable(c.layouts.of(table
 // count adds a row to t.whole and to the group of its span, and returns its traits with Ordinal set. inside reports
 // whether the row lies in a span.
 func (c *Census) count(t *tableCensus, r row, traits Traits, standing Standing) (_ Traits, inside bool) {
+	t.cachedGone = nil
+	t.notePresent(r)
 	if standing == Uncounted {
 		return traits, false
 	}
-	t.cachedGone = nil
 	if standing == Withheld {
 		t.withheld[r.hash] = true
 	}

@@ -42,9 +42,10 @@ func (t *tableCensus) noteSurvivor(at time.Time, traits Traits, lastCommit int64
 // Suppose that rows 1 to 100 were read. If 41 to 100 are left, a clean-up by age explains it, and has not reached row
 // 101. If row 100 is gone, row 101 may be gone as well.
 type Summary struct {
-	// Intact means that the table still has every row that the connector is known to have read and not skipped.
-	Intact bool
-	Gone   Gone
+	// Intact means that the table still has every row that the connector is known to have read, apart from skipped and
+	// erased ones. AnyErased means that it lacks an erased one.
+	Intact, AnyErased bool
+	Gone              Gone
 	// Kept means that it has at least one of them. OldestKept is the time of the oldest, or zero if that is unknown.
 	Kept       bool
 	OldestKept time.Time
@@ -73,14 +74,18 @@ func (c *Census) Summary(name string) Summary {
 	}
 
 	s.Intact = t.isIntact()
+	s.AnyErased = len(t.erased.absent) > 0
 	s.Gone = t.gone()
 	s.Kept = (t.anyKept || t.totalsMatch()) && t.witnessPresence != replaced
 	s.OldestKept = t.oldestKept
 
-	lostRows := len(t.spans) > 0 && !s.Intact
-	if lostRows && t.newestIsGone() {
-		s.NewestDeleted = time.UnixMicro(t.lastCommit)
-		s.NewestCreated = t.layout.timeOf(t.newestCreated)
+	// If the newest row was erased, the newest of the others takes its place. That was still there during the erasure.
+	switch erasure := &t.erased.last; {
+	case len(t.spans) == 0, s.Intact, !t.newestIsGone(), t.newestIsErased() && erasure.Sole:
+	case t.newestIsErased() && !erasure.Others.IsZero():
+		s.NewestDeleted, s.NewestCreated = erasure.At, erasure.Others
+	default:
+		s.NewestDeleted, s.NewestCreated = time.UnixMicro(t.lastCommit), t.layout.timeOf(t.newestCreated)
 	}
 	return s
 }
@@ -96,7 +101,7 @@ func (t *tableCensus) isIntact() bool {
 	if provesNothing || replacedRows {
 		return false
 	}
-	if t.totalsMatch() {
+	if allErased := t.whole.erased.count > 0 && t.whole.erased.count == t.whole.read.count; allErased || t.totalsMatch() {
 		return true
 	}
 
@@ -109,9 +114,9 @@ func (t *tableCensus) isIntact() bool {
 	return !notListed && t.gone().All == 0
 }
 
-// newestIsGone reports whether the table lacks the newest row that was read and not skipped.
+// newestIsGone reports whether the table lacks the newest row that was read, and neither skipped nor erased.
 func (t *tableCensus) newestIsGone() bool {
-	if t.gone().onlySkipsAtEnd {
+	if t.gone().endIsExcused {
 		return false
 	}
 	if !t.newestPresent || t.witnessPresence == replaced {
@@ -192,13 +197,16 @@ func (c *Census) newestDeletedEarly(name string, summary Summary) bool {
 	if read.integerIDs { // the newest row is then the one with the highest id, which is the witness
 		created = read.witness.Created
 	}
+	if t := c.tables[name]; t != nil && t.newestIsErased() {
+		return summary.NewestCreated.After(c.cutoff)
+	}
 	return created > createdOfTime(c.cutoff)
 }
 
 // LacksLaterRows reports whether rows were deleted that may have been read after a row. Its arguments are those of Find.
 func (c *Census) LacksLaterRows(name string, id []byte, traits Traits) bool {
 	t, r, ok := c.locate(name, id, traits)
-	if !ok || t.totalsMatch() {
+	if !ok || (t.totalsMatch() && len(t.erased.absent) == 0) {
 		return false
 	}
 	own, _ := t.search(r.key)

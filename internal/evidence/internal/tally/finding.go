@@ -177,11 +177,12 @@ func (c *Census) committedLater(t *tableCensus, traits Traits) bool {
 //
 // Rows 1 to 100 were read, and 100 is the witness. If the table now has only 1 to 20, those are probably new: a purge
 // deletes the oldest rows first, so one that had reached row 100 would not have left them behind. But if row 100 was
-// skipped and the table ends at 99, an operator has deleted just that row.
+// skipped or erased and the table ends at 99, an operator has deleted just that row.
 func (t *tableCensus) mayBeEmptied() bool {
 	goneBeforeOlderRows := t.witnessPresence == absent && t.rowsUpToWitness > 0
-	if goneBeforeOlderRows && t.gone().onlySkipsAtEnd {
-		return t.witness.ID != t.highestKey()
+	if goneBeforeOlderRows && t.gone().endIsExcused {
+		mayBeRefilled := t.newestIsErased() && t.erased.anyPresent // up to an id among the erased ones
+		return t.witness.ID != t.highestKey() || mayBeRefilled
 	}
 	return t.witnessPresence == replaced || goneBeforeOlderRows
 }

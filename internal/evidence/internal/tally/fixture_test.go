@@ -70,6 +70,8 @@ type listing struct {
 	commitTimes bool
 	cutoff      time.Time
 	skipped     batch
+	erased      batch
+	erasure     Erasure // what is known about the other rows
 }
 
 // listedCensus is a Census of a listing.
@@ -90,6 +92,15 @@ func (l listing) census(t Tally) listedCensus {
 		skipped.Add(row.Values[0].Data)
 	}
 	c.AddSkipped("outbox", skipped)
+	if l.erased != nil {
+		var rows []*source.Row
+		for i := range l.erased {
+			rows = append(rows, &l.erased[i])
+		}
+		e := NewErasure(rows, l.columns, noon.Add(time.Hour))
+		e.Sole, e.Others = l.erasure.Sole, l.erasure.Others
+		c.AddErasure("outbox", e)
+	}
 	for i := range l.rows {
 		c.traits = append(c.traits, c.Add(&l.rows[i], l.standings[string(l.rows[i].Values[0].Data)], l.commitTimes))
 	}

@@ -7,7 +7,7 @@ import (
 
 // Gone counts the rows of a table that were read and no longer exist. A recovery tells from it whether the application
 // deletes rows, in which case it may have deleted unpublished ones too. Skipped rows do not count, because the manual
-// advises deleting those.
+// advises deleting those, and nor do erased ones.
 //
 // A row is young if it was created well after the purge cutoff, or if there is no cutoff. Say that the rows 1 to 1000 were
 // read, and row 700 was skipped. Purging has deleted 1 to 400, and those from 501 on are young. Somebody has deleted 600
@@ -26,7 +26,7 @@ type Gone struct {
 	// NewestKept means that no gone row is among the newestRows.
 	NewestKept bool
 
-	onlySkipsAtEnd bool // the table lacks its last rows, but they were all skipped, so that is no sign of a loss
+	endIsExcused bool // the table lacks its last rows, but they were all skipped or erased, so that is no sign of a loss
 }
 
 // newestRows is how many of the last rows must all exist for Gone.NewestKept. A deletion among them may be a habit
@@ -59,14 +59,14 @@ func (t *tableCensus) gone() Gone {
 	}
 	if t.cachedGone == nil {
 		c := goneCounter{tableCensus: t, skipped: t.deletedSkips()}
-		gone := Gone{All: c.fromSpan(0), AllExact: !t.restarted, NewestKept: c.amongNewest() == 0, onlySkipsAtEnd: c.hasOnlySkipsAtEnd()}
+		gone := Gone{All: c.fromSpan(0), AllExact: !t.restarted, NewestKept: c.amongNewest() == 0, endIsExcused: c.isEndExcused()}
 		gone.Young, gone.YoungExact = c.amongYoung()
 		t.cachedGone = &gone
 	}
 	return *t.cachedGone
 }
 
-// goneCounter counts, in parts of a table, the rows that are gone and were not skipped.
+// goneCounter counts, in parts of a table, the rows that are gone and were neither skipped nor erased.
 type goneCounter struct {
 	*tableCensus
 	skipped deletedSkips
@@ -91,7 +91,7 @@ func (c goneCounter) fromSpan(first int) (gone int64) {
 func (c goneCounter) fromID(id int64, g *group, kept int64) int64 {
 	read := g.read.high - id + 1
 	skipped := int64(len(c.skippedBetween(id, g.read.high)))
-	return max(0, read-kept-skipped)
+	return max(0, read-kept-skipped-c.erased.between(id, g.read.high))
 }
 
 func (c goneCounter) amongNewest() int64 {
@@ -117,18 +117,18 @@ func (c goneCounter) amongYoung() (gone int64, exact bool) {
 		youngFrom := max(g.highestOld+1, g.lowestYoung) // an old row may have a higher id than a young one
 		return gone + c.fromID(youngFrom, g, g.young), true
 	}
-	lacksNothing := g.count >= g.read.count
+	lacksNothing := g.lacking().count <= 0
 	laterSpansHaveHalf := total(c.spans[first+1:]).count >= g.young
 	return gone, lacksNothing || laterSpansHaveHalf
 }
 
-// hasOnlySkipsAtEnd is true if the rows 1 to 100 were read, the table ends at 98, and 99 and 100 were skipped.
-func (c goneCounter) hasOnlySkipsAtEnd() bool {
+// isEndExcused is true if the rows 1 to 100 were read, the table ends at 98, and 99 and 100 were skipped or erased.
+func (c goneCounter) isEndExcused() bool {
 	last := len(c.groups) - 1 // the last span that still has a row, or else the first
 	for last > 0 && c.groups[last].count == 0 {
 		last--
 	}
-	if len(c.skipped) == 0 || deficit(c.groups[last:]).count == 0 {
+	if !c.newestIsErased() && (len(c.skipped) == 0 || deficit(c.groups[last:]).count == 0) {
 		return false
 	}
 	if c.fromSpan(last) == 0 {
@@ -153,9 +153,9 @@ func (c goneCounter) skippedBetween(low, high int64) deletedSkips {
 // deficit returns the count and the sum of the rows that some groups lack.
 func deficit(groups []group) (lacking span) {
 	for i := range groups {
-		if g := &groups[i]; g.count < g.read.count {
-			lacking.count += g.read.count - g.count
-			lacking.sum += g.read.sum - g.sum
+		if own := groups[i].lacking(); own.count > 0 {
+			lacking.count += own.count
+			lacking.sum += own.sum
 		}
 	}
 	return lacking

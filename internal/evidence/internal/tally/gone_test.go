@@ -56,6 +56,17 @@ func TestSummarySaysWhichRowsAreGone(t *testing.T) {
 		{"a binary id is named in hex", read(rowsOf(binary, "1-2")), listing{rows: rowsOf(binary, "2"), skipped: with(0, "0x31", ids("1"))}, "intact kept"},
 		{"a text id is not", read(texts("1-2")), listing{rows: texts("2"), skipped: with(0, "0x31", ids("1"))}, "kept gone=1"},
 
+		{"erased rows are gone", read(ids("1-100")), listing{rows: ids("1-99/2 100"), erased: ids("2-98/2")}, "intact kept"},
+		{"the erasure was interrupted", read(ids("1-100")), listing{rows: ids("1-9 30-100"), erased: ids("10-50")}, "intact kept"},
+		{"its remaining rows excuse no others", read(ids("1-100")), listing{rows: ids("10-100"), erased: ids("10-50")}, "kept gone=9"},
+		{"the newest rows were erased", read(ids("1-100")), listing{rows: ids("41-56"), erased: ids("57-100")}, "kept gone=40"},
+		{"the row before them is gone too", read(ids("1-100")), listing{rows: ids("1-55"), erased: ids("57-100")}, "kept gone=1 newest-gone"},
+		{"they were the only rows left", read(ids("1-100")), listing{rows: ids("101"), erased: ids("57-100"), erasure: Erasure{Sole: true}}, "gone=56"},
+		{"erased text ids are gone", read(texts("1-100")), listing{rows: texts("3-99/2"), erased: texts("2-100/2")}, "kept gone=1"},
+		{"a table without keys lacks only erased rows", keyless, listing{columns: untimed, rows: texts("1 4"), erased: texts("2-3")}, "intact kept"},
+		{"all its rows were erased", keyless, listing{columns: untimed, rows: texts("4"), erased: texts("1-3")}, "intact"},
+		{"it lacks another one too", keyless, listing{columns: untimed, rows: texts("1 4"), erased: texts("2")}, ""},
+
 		{"a table without keys begins with the read rows", keyless, listing{columns: untimed, rows: texts("1-4")}, "intact kept"},
 		{"it has as many other rows", keyless, listing{columns: untimed, rows: texts("4-6")}, ""},
 		{"those were committed later", keyless, listing{columns: untimed, rows: texts("4-6"), commitTimes: true}, "newest-gone"},
@@ -136,5 +147,37 @@ func TestLeftOutRowsAreCountedUntilAPartIsUnknown(t *testing.T) {
 			expect.Equal(t, "rows", rows.CountText(), tc.want)
 			expect.Equal(t, "witness", rows.Witness, Witness{})
 		})
+	}
+}
+
+func TestErasedNewestRowLeavesItsPlaceToTheNewestOther(t *testing.T) {
+	t.Parallel()
+	c := listing{rows: ids("101"), erased: ids("57-100"), erasure: Erasure{Others: noon}}.census(read(ids("1-100")))
+	s := c.Summary("outbox")
+	expect.Equal(t, "creation time of the newest deleted row", s.NewestCreated, noon)
+	expect.Equal(t, "time at which it still existed", s.NewestDeleted, noon.Add(time.Hour))
+}
+
+func TestErasedNewestRowIsNoSignOfReusedIDs(t *testing.T) {
+	t.Parallel()
+	reused := func(rows string) bool {
+		return listing{rows: ids(rows), erased: ids("57-100")}.census(read(ids("1-100"))).IDsMayBeReused("outbox")
+	}
+	expect.Equal(t, "the table ends before the erased rows", reused("1-56"), false)
+	expect.Equal(t, "it ends earlier", reused("1-20"), true)
+	expect.Equal(t, "it ends among them", reused("1-60"), true)
+}
+
+func TestErasureExcusesNoOtherRowAfterARecovery(t *testing.T) {
+	t.Parallel()
+	for name, table := range map[string]*source.Table{"integer ids": numbered, "text ids": named} {
+		erased := rowsOf(table, "2-2000/2")
+		before := listing{rows: rowsOf(table, "1-2001/2"), erased: erased}.census(read(rowsOf(table, "1-2001")))
+		rebuilt := before.Rebuild()
+		for i, row := range before.rows {
+			rebuilt.Add("outbox", row.Values[0].Data, before.traits[i])
+		}
+		after := listing{rows: rowsOf(table, "1-999/2 1101-2001/2"), erased: erased}.census(rebuilt.Tally())
+		expect.Equal(t, name+": rows that are gone", after.Summary("outbox").Gone.All, 50)
 	}
 }

@@ -22,6 +22,8 @@ const maxSubset = 16
 type group struct {
 	ages      // which of them are too young to have been purged
 	read span // the rows that were read
+	// erased has the count and the sum of those among them that were erased, and have not been added.
+	erased span
 
 	// These describe the table's rows in the span.
 	count          int64
@@ -59,8 +61,15 @@ func (g *group) add(r row, ordinal int64, standing Standing) {
 	}
 }
 
-// matches reports whether the group has exactly the rows that were read.
-func (g *group) matches() bool { return g.count == g.read.count && g.sum == g.read.sum }
+// matches reports whether the group has exactly the rows that were read, or all but the erased ones.
+func (g *group) matches() bool {
+	return (g.count == g.read.count && g.sum == g.read.sum) || g.lacking() == span{}
+}
+
+// lacking returns the count and the sum by which the group falls short of the rows that were read and not erased.
+func (g *group) lacking() span {
+	return span{count: g.read.count - g.erased.count - g.count, sum: g.read.sum - g.erased.sum - g.sum}
+}
 
 // findInSubset reports whether a row of the group was read. known is false if search 2, which the first call performs,
 // does not find the rows that were read.

@@ -1,6 +1,10 @@
 package tally
 
-import "time"
+import (
+	"maps"
+	"slices"
+	"time"
+)
 
 // Rebuilder makes the tally for a recovery's new position, which the old tally does not describe, from rows that were
 // added to a Census. If a recovery has accounted for the rows 1 to 100, the new tally says that those were read. It is
@@ -33,6 +37,9 @@ func (b *Rebuilder) Add(name string, id []byte, traits Traits) {
 
 // Tally returns the result. Nothing may be added afterwards.
 func (b *Rebuilder) Tally() Tally {
+	for _, name := range slices.Sorted(maps.Keys(b.census.tables)) {
+		b.carryErased(b.census.tables[name])
+	}
 	for _, t := range b.tally.tables {
 		b.chooseWitness(t)
 		if t.bySequence != nil { // a second tally of the same rows, by their auto-increment column

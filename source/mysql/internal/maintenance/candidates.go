@@ -42,6 +42,10 @@ func (t *maintained) Candidates(ctx context.Context, q database.CandidateQuery) 
 	pager := maintain.Scan{
 		Query: q,
 		Read: func(after string, limit, examine int) ([]maintain.Entry, bool, error) {
+			if q.IDs != nil {
+				entries, err := s.read(ctx, s.from, s.selected(t.outbox.IDIn(q.IDs)), limit)
+				return entries, true, err
+			}
 			return s.walk(ctx, after, limit, examine)
 		},
 		Search: func(after string, limit, most int) ([]maintain.Entry, bool, error) {

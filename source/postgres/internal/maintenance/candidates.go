@@ -92,6 +92,9 @@ func (s *scan) page(ctx context.Context, q database.CandidateQuery) (_ database.
 		s.oldSQL = s.createdAtMost(cutoff)
 	}
 	pager.Read = func(after string, limit, examine int) ([]maintain.Entry, bool, error) {
+		if q.IDs != nil {
+			return s.readByID(ctx, q.IDs, limit)
+		}
 		if s.order == nil {
 			return s.readBlocks(ctx, after, limit, examine)
 		}
@@ -101,6 +104,16 @@ func (s *scan) page(ctx context.Context, q database.CandidateQuery) (_ database.
 		return s.search(ctx, after, limit, most)
 	}
 	return pager.Page()
+}
+
+// readByID is maintain.Scan.Read for database.CandidateQuery.IDs.
+func (s *scan) readByID(ctx context.Context, ids [][]byte, limit int) (_ []maintain.Entry, last bool, _ error) {
+	texts := make([]string, len(ids))
+	for i, id := range ids {
+		texts[i] = table.IDText(s.outbox.ID, id)
+	}
+	entries, err := s.read(ctx, s.selected(s.outbox.IDSQL()+" = ANY ("+table.ArrayLiteral(texts)+")"), physicalOrder, limit)
+	return entries, true, err
 }
 
 // createdAtMost returns the condition for the rows that were created by cutoff.
