@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -129,7 +130,8 @@ func (p *process) listParked(ctx context.Context, _ string) error {
 	if len(entries) > 0 {
 		b.WriteString(display.Wrap(admin.AreParked(events)+", in "+plural(len(entries), "entry")+".", admin.ParkedAreSafe))
 	}
-	for i, e := range entries {
+	byUrgency := func(a, b control.ParkedEntry) int { return admin.CompareReasons(a.Reason, b.Reason) }
+	for i, e := range slices.SortedStableFunc(slices.Values(entries), byUrgency) {
 		if i <= maxListedFixes {
 			b.WriteByte('\n')
 		}

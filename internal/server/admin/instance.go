@@ -25,7 +25,7 @@ type Instance struct {
 	PauseWarning  string // a sentence on what a pause costs the database
 	MaxEventBytes int    // the configured size limit; 0 if there is none
 
-	ParkedFix    fault.Advice // gets the oldest parked entry published
+	ParkedFix    fault.Advice // gets the parked entry that is FirstToFix published
 	RetentionFix fault.Advice // raises the database's limit on the log that it retains
 	// FixForSink replaces the steps that do not work with the sink. It may be nil.
 	FixForSink func(fault.Advice) fault.Advice

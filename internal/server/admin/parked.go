@@ -1,18 +1,20 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/sink"
 )
 
 // ParkedAreSafe says what parking means for events and consumers.
 const ParkedAreSafe = "Parked events are safe in the dead-letter topic, but consumers get them only after a release."
 
-// summarizeParked describes the parked events by the oldest entry.
+// summarizeParked describes the parked events by the entry that must be fixed first.
 func summarizeParked(in Instance) summary {
 	parked := AreParked(in.ParkedEvents)
 	s := summary{
@@ -25,7 +27,7 @@ func summarizeParked(in Instance) summary {
 		return s
 	}
 
-	e := slices.MinFunc(in.Parked, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
+	e := FirstToFix(in.Parked)
 	cause := rejectionCause(&RejectedEvent{ID: e.Event, Table: e.Table, Reason: e.Reason}, 0)
 	s.headline = parked + ": " + cause + "."
 	found := "That was found at " + e.Since.UTC().Format(time.RFC3339)
@@ -46,9 +48,28 @@ func summarizeParked(in Instance) summary {
 	}
 	s.details = sentences(found, later)
 	if len(in.Parked) > 1 {
-		s.details = append(s.details, fmt.Sprintf("That is the oldest of %d entries, which may have other causes.", len(in.Parked)))
+		s.details = append(s.details, fmt.Sprintf("That is one of %d entries, which may have other causes.", len(in.Parked)))
 	}
 	return s
+}
+
+// FirstToFix returns the oldest entry of a missing topic, or else the oldest. Such a topic may have been deleted with its
+// events, and the fix of another entry may need it.
+func FirstToFix(entries []checkpoint.Parked) checkpoint.Parked {
+	return slices.MinFunc(entries, func(a, b checkpoint.Parked) int {
+		return cmp.Or(CompareReasons(a.Reason, b.Reason), a.Since.Compare(b.Since))
+	})
+}
+
+// CompareReasons orders a missing topic before any other reason for parking.
+func CompareReasons(a, b string) int {
+	switch aFirst, bFirst := a == sink.ReasonUnknownTopic, b == sink.ReasonUnknownTopic; {
+	case aFirst == bFirst:
+		return 0
+	case aFirst:
+		return -1
+	}
+	return 1
 }
 
 // withParked mentions the parked events in a summary of something else. An instance that is starting or waiting does

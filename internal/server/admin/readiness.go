@@ -219,6 +219,9 @@ func (l Limits) sinkStall(in Instance, now time.Time) *stall {
 		fix:    thenContinues(fault.Do("Check that the destination is reachable and accepts writes.")),
 	}
 	if in.Blocker != "" {
+		if fitsHeadline(in.Blocker) {
+			s.cause = oneLine(in.Blocker)
+		}
 		s.reason += ": " + in.Blocker
 		s.fix = thenContinues(in.BlockerFix)
 	}

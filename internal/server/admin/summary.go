@@ -247,7 +247,7 @@ func summarizeActive(in Instance, stalled *stall, now time.Time) summary {
 			headline = "Waiting for " + in.Wait.For + "."
 		}
 		detail := sentence(in.Blocker)
-		if utf8.RuneCountInString(detail) <= maxCauseLength && !strings.Contains(detail, ". ") { // the cause fits a headline
+		if fitsHeadline(in.Blocker) {
 			headline, detail = detail, headline
 		}
 		return summary{headline: headline, details: []string{detail}, todo: thenContinues(in.BlockerFix)}
@@ -347,7 +347,7 @@ func (s summary) withMissing(in Instance) summary {
 	s.details = slices.Concat(s.details, in.Missing.Details)
 	given := s.todo.Commands()
 	for _, step := range in.Missing.Fix {
-		if !slices.Contains(given, step.Commands[0]) { // the fix for a missing topic has `outboxd verify` too
+		if len(step.Commands) == 0 || !slices.Contains(given, step.Commands[0]) { // the fix for a missing topic has `outboxd verify` too
 			s.todo.Fix = append(slices.Clip(s.todo.Fix), step)
 		}
 	}
@@ -403,6 +403,10 @@ func sentences(clauses ...string) (all []string) {
 }
 
 func sentence(clause string) string { return display.Sentence(oneLine(clause)) }
+
+func fitsHeadline(clause string) bool {
+	return utf8.RuneCountInString(clause) < maxCauseLength && !strings.Contains(clause, ". ")
+}
 
 func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 

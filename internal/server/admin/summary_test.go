@@ -108,7 +108,7 @@ func TestSummaryOfEachState(t *testing.T) {
 		"blocked briefly": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, LastDelivered: now, Blocker: "no topic", BlockerFix: fault.Do("Create it.")}},
 			texts{"No topic.", wait + "Waiting for the sink to accept 5 events.", "Create it." + recovers}},
 		"blocked": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, Blocker: "no topic", BlockerFix: fault.Do("Create it.")}},
-			texts{"Publishing is stalled: the sink is not acknowledging events.", wait + "No acknowledgement from the sink for 1m2s, 5 events in flight: no topic.", "Create it." + recovers}},
+			texts{"Publishing is stalled: no topic.", wait + "No acknowledgement from the sink for 1m2s, 5 events in flight: no topic.", "Create it." + recovers}},
 		"saves fail": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, SaveErr: diskFull, UnsavedEvents: 1}},
 			texts{"Publishing is stalled: the checkpoint cannot be saved.", wait + "No checkpoint saved for 1m2s, 1 event unsaved: disk full.", "Fix the checkpoint store." + recovers}},
 		"one save failed": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, SaveErr: diskFull, UnsavedEvents: 1, LastSaved: now}},
@@ -141,6 +141,15 @@ func TestSummaryOfEachState(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestMissingTopicIsNotHiddenByAnOlderEntry(t *testing.T) {
+	t.Parallel()
+	s := limits.status(Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, Since: now, ParkedEvents: 2, Parked: []checkpoint.Parked{
+		{Table: "outbox", Event: "7", Reason: "too_large", Since: ago(time.Hour)},
+		{Table: "outbox", Event: "9", Reason: "unknown_topic", Since: now},
+	}}}, now)
+	expect.Equal(t, "headline", s.Headline, "2 events are parked: event 9 in outbox needs a topic that does not exist.")
 }
 
 func TestReusedIDIsNotBlamedOnTheEvent(t *testing.T) {

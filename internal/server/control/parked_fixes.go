@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -10,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -31,15 +33,15 @@ type parkedFixes struct {
 	brokers cluster
 }
 
-// oldest implements admin.Config.ParkedFix. It names no entry, because an id may reveal a hidden key.
-func (p parkedFixes) oldest(entries []checkpoint.Parked) fault.Advice {
-	oldest := slices.MinFunc(entries, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
-	fix := p.of(context.Background(), oldest)[0]
-	canSkip := canSkipFirst(fix, &oldest)
+// first implements admin.Config.ParkedFix. It names no entry, because an id may reveal a hidden key.
+func (p parkedFixes) first(entries []checkpoint.Parked) fault.Advice {
+	first := admin.FirstToFix(entries)
+	fix := p.of(context.Background(), first)[0]
+	canSkip := canSkipFirst(fix, &first)
 	switch last := &fix.Fix[len(fix.Fix)-1]; {
-	case endsWithRelease(fix, &oldest):
+	case endsWithRelease(fix, &first):
 		last.Commands = []string{"outboxd parked release --all"}
-	case len(last.Commands) > 0: // a drop
+	case len(last.Commands) > 0 && strings.HasPrefix(last.Commands[0], "outboxd parked drop "):
 		*last = fault.Step{Text: "Then drop them, as this command shows:", Commands: []string{"outboxd parked list"}}
 		return fix
 	}

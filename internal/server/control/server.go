@@ -75,7 +75,7 @@ func serverConfig(
 	c, fixes := p.Config, parkedFixes{e, p.Cluster()}
 	return admin.Config{
 		Instance:    func() admin.Instance { return observe(c, version, e, recent) },
-		ParkedFix:   fixes.oldest,
+		ParkedFix:   fixes.first,
 		Activity:    recent.Snapshot,
 		Source:      c.Source.MaskedURL,
 		Sink:        describeSink(c),
