@@ -110,18 +110,15 @@ func TestMissingServerSettingsAreReported(t *testing.T) {
 		const service = "postgres-replica"
 		t.Parallel()
 		f := e2e.NewFixture(t, e2e.On(service))
-		failing := []string{"pg.slot"}
-		if !harness.AtLeast(t, service, "19") { // from then on, replica is enough
-			e2e.RequireExit(t, f.Start(), 2, "server_setting", "wal_level", "logical")
-			failing = []string{"pg.wal_level", "pg.slot"}
-		}
 		f.DB.SQL().SetMaxIdleConns(0) // a restart would break idle connections
 		f.Exec("ALTER SYSTEM SET max_replication_slots = 0")
-		for _, id := range failing {
-			f.Paste(e2e.ProblemIn(f.Run(2, "check"), id).Commands...)
-			harness.Ctl(t, "stop", service)
-			harness.Ctl(t, "start", service)
+		if !harness.AtLeast(t, service, "19") { // from then on, replica is enough
+			e2e.RequireExit(t, f.Start(), 2, "server_setting", "wal_level", "logical")
+			f.Paste(e2e.ProblemIn(f.Run(2, "check"), "pg.wal_level").Commands...)
 		}
+		restartServer(t, service)
+		f.Paste(e2e.ProblemIn(f.Run(2, "check"), "pg.slot").Commands...)
+		restartServer(t, service)
 		f.Run(0, "check")
 		t.Cleanup(func() { // runs before DROP DATABASE, which would wait for a synchronous standby
 			_, _ = f.DB.SQL().Exec("ALTER SYSTEM RESET ALL")
