@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -89,14 +90,14 @@ func (c *Checker) CheckPosition(ctx context.Context, at source.Position) error {
 func (c *Checker) divergedError(reused []string, rewound Rewound) error {
 	var reasons, relayLog fault.Advice
 	for _, found := range slices.Concat(reused, rewound.Found) {
-		reasons = fault.Join(reasons, fault.Detail("Reason: %s.", found))
+		reasons = fault.Join(reasons, fault.Detail("%s.", found))
 	}
 	if c.Config.Source.MySQL() {
 		relayLog = fault.Do("If this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again.")
 	}
-	return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, "the server has changed, and lacks events that were published after the checkpoint", reasons,
-		fault.Risk("Those events stay in Kafka. Consumers may discard new events that get their ids."),
-		relayLog, rewound.Fix(), fault.Run("To continue on this server, run:", "outboxd recover"), PublishFix)
+	return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, cmdline.DatabaseIsBehind, reasons,
+		fault.Risk("The events that it has lost stay in Kafka."),
+		relayLog, rewound.Fix(), fault.Run("To continue on this server, run this command, which publishes the events that Kafka lacks:", "outboxd recover"), PublishFix)
 }
 
 // Findings are what a recovery has learned from comparing the tables with Kafka.

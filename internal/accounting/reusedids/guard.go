@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -133,9 +134,9 @@ func (g *Guard) stop(index int, t *source.Table, id, highest int64) *pipeline.Re
 	return &pipeline.ReusedID{
 		Index: index,
 		ID:    strconv.FormatInt(id, 10),
-		Fault: fault.New(fault.CodeEventRefused, fault.ExitRefused, nil,
-			fmt.Sprintf("a new event of %s has the id %d, but ids up to %d were already published", t, id, highest),
-			fault.Detail("The table was restored, truncated or replaced, or its id counter was set back. Consumers that deduplicate by id would discard the new events."),
+		Fault: fault.New(fault.CodeEventRefused, fault.ExitRefused, nil, cmdline.DatabaseIsBehind,
+			fault.Detail("A new event of %s has the id %d, but ids up to %d were already published. Emptying the table or setting its id counter back has that effect too.", t, id, highest),
+			fault.Detail("Consumers that deduplicate by id would discard the new events."),
 			fault.Risk("Nothing is lost while the table keeps their rows. The new events have not been published."),
 			newIDs, PublishFix),
 	}

@@ -94,7 +94,7 @@ func TestAutoRecoveryAfterAsynchronousFailover(t *testing.T) {
 		f := newRecoveringFixture(t, harness.NewExactlyOnce) // which saves the checkpoint with the events
 		p, old := f.publishUnreplicatedRows()
 		primary := f.failover(old)
-		f.requireStop(p, "diverged", "Rows that were published do not exist on this server")
+		f.requireStop(p, "diverged", "the database is behind what was published")
 		f.requireNoSlot(primary)
 
 		f.awaitWritable()

@@ -60,7 +60,7 @@ func (f *fixture) divergeAndRecover(t *testing.T, candidate string) {
 	f.await(candidate)
 	f.publishWithoutStandbys(old)
 	f.failover(old)
-	f.requireStop(p, "diverged", "Rows that were published do not exist on this server")
+	f.requireStop(p, "diverged", "the database is behind what was published")
 
 	f.awaitWritable()
 	f.Commit(t, 50)

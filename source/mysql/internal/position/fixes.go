@@ -1,19 +1,20 @@
 package position
 
-import "github.com/outboxd/outboxd/fault"
+import (
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+)
 
 // Steps that have the operator rule out a wrong setting. They precede any step that could lose events.
 var (
-	FixOtherServer = fault.Do("Point OUTBOXD_SOURCE_URL at the server this connector has been reading, or, for a new connector, use another OUTBOXD_NAME and a separate checkpoint.")
 	FixCheckName   = fault.Do("If this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS, which locate its checkpoint.")
 	fixCheckServer = fault.Do("First check that OUTBOXD_SOURCE_URL names the server this connector has been reading.")
 )
 
 // Fixes that several faults share.
 var (
-	FixIfReset      = fault.Join(FixOtherServer, FixRecover("If this server was reset or rebuilt, run"))
-	fixIfReplaced   = fault.Join(FixOtherServer, FixNewServer("If the database was reset, rebuilt or moved, run"))
-	fixIfSameServer = fault.Join(fixCheckServer, FixRecover("If it does, run"))
+	fixIfReplaced   = cmdline.NewServerFix("outboxd recover --new-server")
+	FixIfSameServer = fault.Join(fixCheckServer, FixRecover("If it does, run"))
 	FixGTIDModeOff  = fault.Join(fault.Do("Set gtid_mode back to ON."), FixStartOver("If it must stay off, run"))
 )
 

@@ -141,11 +141,11 @@ func (p Position) CheckCommitTime(found time.Time) error {
 		return nil
 	}
 	name := cmp.Or(p.LastGTID, fmt.Sprintf("%s:%d", p.File, p.LastOffset))
-	return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
-		fmt.Sprintf("the last transaction before the checkpoint (%s) was committed at %s, but on this server at %s",
+	return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, cmdline.DatabaseIsBehind,
+		fault.Detail("It has another transaction in place of the last one that was read: %s was committed at %s, but on this server at %s.",
 			name, p.LastCommit.Format(time.RFC3339Nano), found.Format(time.RFC3339Nano)),
-		fault.Detail("The server was reset or rebuilt, or is a different server."),
-		FixIfReset)
+		fault.Detail("A reset of the binlog has that effect too."),
+		FixIfSameServer)
 }
 
 // withCanonicalGTIDs returns p with the canonical text of a set that came from the server.

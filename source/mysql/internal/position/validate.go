@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
@@ -27,8 +28,8 @@ func (v Validator) Validate(ctx context.Context, q *client.Session, at Position)
 	at = at.On(server)
 	switch {
 	case at.MariaDB != server.MariaDB:
-		return Start{}, fault.New(fault.CodeForeign, fault.ExitPosition, nil,
-			fmt.Sprintf("the checkpoint is from %s, but the server is %s", flavorName(at.MariaDB), flavorName(server.MariaDB)),
+		return Start{}, fault.New(fault.CodeForeign, fault.ExitPosition, nil, cmdline.DatabaseIsOther,
+			fault.Detail("The checkpoint is from %s, but the server is %s.", flavorName(at.MariaDB), flavorName(server.MariaDB)),
 			fixIfReplaced)
 	case at.MariaDB && (at.Galera.inCluster() || server.Cluster.GaleraUUID != ""):
 		return v.validateGalera(ctx, q, at)
@@ -37,12 +38,10 @@ func (v Validator) Validate(ctx context.Context, q *client.Session, at Position)
 	case at.ByGTID:
 		return v.validateGTIDs(ctx, q, at)
 	case at.ServerUUID != server.UUID:
-		return Start{}, fault.New(fault.CodeForeign, fault.ExitPosition, nil,
-			fmt.Sprintf("the checkpoint's file and offset belong to server %s, but this is %s", at.ServerUUID, server.UUID),
-			fault.Detail("The address now leads to another server, or the connector name was reused."),
-			FixOtherServer,
-			FixNewServer("If the database was rebuilt or moved, or this server replaced it in a failover, run"),
-			fault.Do("Then enable GTIDs, so that the next failover works."))
+		return Start{}, fault.New(fault.CodeForeign, fault.ExitPosition, nil, cmdline.DatabaseIsOther,
+			fault.Detail("The checkpoint's file and offset belong to server %s, but this is %s.", at.ServerUUID, server.UUID),
+			fixIfReplaced,
+			fault.Do("If this was a failover, enable GTIDs afterwards, so that the next one works."))
 	}
 	// What remains is a file and offset on this MySQL server.
 	return StartAtOffset(at), v.validateFile(ctx, q, at)
@@ -67,7 +66,7 @@ func (v Validator) validateGTIDs(ctx context.Context, q *client.Session, at Posi
 	if !sets.retainsUnread {
 		return Start{}, fault.New(fault.CodePositionLost, fault.ExitPosition, nil, "MySQL purged binlogs that outboxd had not read yet",
 			fault.Detail("The transactions %s are gone, and the checkpoint is %s.", sets.purgedUnread, at.GTIDs),
-			fixIfSameServer)
+			FixIfSameServer)
 	}
 	if !v.Client.Server.GTIDMode {
 		return Start{}, fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, "the checkpoint uses GTIDs, but the server's gtid_mode is not ON",
@@ -150,24 +149,18 @@ func compareGTIDs(ctx context.Context, q *client.Session, at Position, committin
 // notExecutedError reports that the server lacks transactions of at. executed is the server's gtid_executed, and common
 // has the transactions of at that are in it.
 func (v Validator) notExecutedError(at Position, executed, common string) error {
-	fix := FixIfReset
-	var cause error
-	if common != "" {
-		fix = fault.Join(
-			fault.Do("If this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again."),
-			fault.Do("If its commits are waiting for a semi-synchronous replica, connect one and start again."),
-			FixOtherServer,
-			FixRecover("If this server was reset or lost those transactions in a failover, run"),
-			fault.Do("Published events that this server lacks remain in Kafka."))
-	} else if !strings.Contains(at.GTIDs, v.Client.Server.UUID) { // no transaction of at originated on this server
-		fix = fixIfReplaced
-		cause = fault.Position(fault.CodeForeign, "", nil, "the server and the checkpoint have no transaction in common")
+	lacks := fault.Detail("It has not executed all transactions up to the checkpoint (%s). It has executed %s.", at.GTIDs, cmp.Or(executed, "no transaction"))
+	switch {
+	case common != "":
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, cmdline.DatabaseIsBehind, lacks,
+			fault.Do("If it is still applying its relay log (SHOW REPLICA STATUS), wait for that. If its commits are waiting for a semi-synchronous replica, connect one. Then start again."),
+			fault.Do("Otherwise check that OUTBOXD_SOURCE_URL names the current primary."),
+			FixRecover("If it does, run"))
+	case strings.Contains(at.GTIDs, v.Client.Server.UUID): // some of those transactions originated on this server
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, "the database's binlog has started over, as after a reset or a restore", lacks, FixIfSameServer)
 	}
-	return fault.New(fault.CodeDiverged, fault.ExitPosition, cause,
-		fmt.Sprintf("the server (%s) has not executed all transactions up to the checkpoint (%s)", v.Client.Server.UUID, at.GTIDs),
-		fault.Detail("It is a different server, was reset, lost transactions in a failover, or has commits waiting for a replica."),
-		fault.Detail("It has executed %s.", cmp.Or(executed, "no transaction")),
-		fix)
+	cause := fault.Position(fault.CodeForeign, "", nil, "the server and the checkpoint have no transaction in common")
+	return fault.New(fault.CodeDiverged, fault.ExitPosition, cause, cmdline.DatabaseIsOther, fixIfReplaced)
 }
 
 // validateFile checks that the position's files exist and that the offset is within its file. The decoder checks later
@@ -187,17 +180,16 @@ func (v Validator) validateFile(ctx context.Context, q *client.Session, at Posit
 	// On MariaDB this may be the wrong server, so the fix begins with checking that. On MySQL the UUID has matched.
 	fix := FixRecover("Run")
 	if at.MariaDB {
-		fix = fixIfSameServer
+		fix = FixIfSameServer
 	}
 	i := indexOfFile(files, at.File)
 	if i < 0 {
 		return fault.New(fault.CodePositionLost, fault.ExitPosition, nil, fmt.Sprintf("binlog %s is gone (the oldest is %s)", at.File, files[0].Name),
-			fault.Detail("It was purged, or the server was reset."), fix)
+			fault.Detail("It was purged, or the server was restored or reset."), fix)
 	}
 	if files[i].Size < at.Offset {
-		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
-			fmt.Sprintf("the checkpoint is at %s:%d, but the file ends at %d", at.File, at.Offset, files[i].Size),
-			fault.Detail("The server lost the end of its binlog or was reset."), fix)
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, cmdline.DatabaseIsBehind,
+			fault.Detail("The checkpoint is at %s:%d, but the file ends at %d. A crash or a reset of the binlog has that effect too.", at.File, at.Offset, files[i].Size), fix)
 	}
 	return nil
 }

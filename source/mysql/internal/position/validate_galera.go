@@ -115,7 +115,7 @@ func (v Validator) validateOffsetOnNode(ctx context.Context, q *client.Session, 
 	}
 	if !same {
 		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
-			fmt.Sprintf("the binlog at %s was written at another time than the checkpoint's", at.Coordinates()), fixIfSameServer)
+			fmt.Sprintf("the binlog at %s was written at another time than the checkpoint's", at.Coordinates()), FixIfSameServer)
 	}
 	return nil
 }

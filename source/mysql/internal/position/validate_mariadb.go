@@ -12,6 +12,7 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
@@ -54,10 +55,8 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	case offsetFits:
 		return StartAtOffset(at), nil
 	case onServer == nil:
-		return Start{}, fault.New(fault.CodeForeign, fault.ExitPosition, mismatch, fmt.Sprintf("the server never logged the checkpoint's GTIDs %q", at.GTIDs),
-			fault.Detail("The address now leads to another server, or this one was reset or lost transactions in a failover."),
-			FixOtherServer,
-			FixNewServer("If this server was reset or rebuilt, or lost those transactions in a failover, run"))
+		return Start{}, fault.New(fault.CodeForeign, fault.ExitPosition, nil, behindOrOther,
+			fault.Detail("It never logged the checkpoint's GTIDs %q.", at.GTIDs), fixIfReplaced)
 	case !canFailOver:
 		return Start{}, mismatch
 	}
@@ -147,11 +146,12 @@ func (v Validator) checkGTIDsAtOffset(ctx context.Context, q *client.Session, at
 			return nil
 		}
 	}
-	return fault.New(fault.CodeForeign, fault.ExitPosition, nil,
-		fmt.Sprintf("the server has GTIDs %q at %s:%d, but the checkpoint has %q", text, at.File, at.Offset, at.GTIDs),
-		fault.Detail("The address now leads to another server, or this one was reset."),
-		fixIfReplaced)
+	return fault.New(fault.CodeForeign, fault.ExitPosition, nil, behindOrOther,
+		fault.Detail("It has GTIDs %q at %s:%d, but the checkpoint has %q.", text, at.File, at.Offset, at.GTIDs), fixIfReplaced)
 }
+
+// behindOrOther is a headline. MariaDB's GTIDs lack the server's identity, so they cannot tell the two apart.
+const behindOrOther = cmdline.DatabaseIsBehind + ", or is another server"
 
 // equalMariaDBGTIDs reports whether two texts are well-formed and stand for the same set.
 func equalMariaDBGTIDs(a, b string) bool {
@@ -298,10 +298,9 @@ func (v Validator) findCommitTime(ctx context.Context, q *client.Session, at Pos
 		return time.Time{}, err
 	}
 	if window.last.IsZero() { // the scan saw no event of the transaction
-		return time.Time{}, fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
-			fmt.Sprintf("the last transaction before the checkpoint (%s) is missing from %s, which should contain it", at.LastGTID, file),
-			FixOtherServer,
-			FixRecover("If this server lost it in a failover, run"))
+		return time.Time{}, fault.New(fault.CodeDiverged, fault.ExitPosition, nil, cmdline.DatabaseIsBehind,
+			fault.Detail("The last transaction before the checkpoint (%s) is missing from %s, which should contain it.", at.LastGTID, file),
+			FixIfSameServer)
 	}
 	return window.nearest(at.LastCommit), nil
 }
@@ -331,7 +330,7 @@ func (v Validator) checkNotPurged(ctx context.Context, at Position, oldest strin
 		if sequence > read[from.domain] {
 			return fault.New(fault.CodePositionLost, fault.ExitPosition, cause, "MariaDB purged binlogs that outboxd had not read yet",
 				fault.Detail("The transaction %d-%d-%d is gone, and the checkpoint is %s.", from.domain, from.server, sequence, at.GTIDs),
-				fixIfSameServer)
+				FixIfSameServer)
 		}
 	}
 	return nil

@@ -202,10 +202,9 @@ func (c *cursor) checkFileCreated(created uint32) error {
 	}
 	if c.at.FileCreated > 0 {
 		format := func(seconds uint32) string { return time.Unix(int64(seconds), 0).UTC().Format(time.RFC3339) }
-		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
-			fmt.Sprintf("binlog %s was created at %s, but the checkpoint's was created at %s", c.read.File, format(created), format(c.at.FileCreated)),
-			fault.Detail("The server was reset or rebuilt, or is a different server."),
-			position.FixIfReset)
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, "the database has another binlog than the one that was read, as after a restore or a reset",
+			fault.Detail("Its %s was created at %s, but the checkpoint's was created at %s.", c.read.File, format(created), format(c.at.FileCreated)),
+			position.FixIfSameServer)
 	}
 
 	c.at.FileCreated = created
@@ -265,7 +264,7 @@ func (c *cursor) checkNotPastStart() error {
 	if c.skipsInStartFile() && c.read.Offset > c.skipUntil.Offset {
 		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint, %s, is inside a transaction that ends at %d", c.skipUntil, c.read.Offset),
-			fault.Detail("The server was reset or rebuilt."),
+			fault.Detail("The server was restored, reset or rebuilt."),
 			position.FixRecover("Run"))
 	}
 	return nil

@@ -27,7 +27,7 @@ func (d *Decoder) Classify(err error) error {
 	if d.startsMidway(err) {
 		return fault.New(fault.CodeDiverged, fault.ExitPosition, err,
 			fmt.Sprintf("the binlog cannot be read from the checkpoint, %s", d.cursor.at.Coordinates()),
-			fault.Detail("It is inside an event or a transaction, the binlog is damaged, or the server was reset."),
+			fault.Detail("It is inside an event or a transaction, the binlog is damaged, or the server was restored or reset."),
 			fault.Do("If the checkpoint was set manually, set it to the end of a transaction, as listed by SHOW BINLOG EVENTS."),
 			position.FixRecover("Otherwise run"))
 	}

@@ -172,6 +172,9 @@ func (f gapFinder) stopAllTablesFault(g gap) error {
 	if g.repair != nil {
 		fix = fault.Join(fault.SQL("", g.repair...), fixes.Recover("Then run"))
 	}
+	if g.mayBeReplaced {
+		fix = fault.Join(fault.Detail("Restoring the table from a dump has that effect too."), fix)
+	}
 	return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil, g.cause,
 		fault.Detail("Rows committed after LSN %s, the last validated position, may be missing from Kafka.", cmp.Or(f.pos.Validated, f.pos.LSN)),
 		fix, g.orLeaveOut())

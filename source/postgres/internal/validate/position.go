@@ -102,20 +102,17 @@ func firstValidation(pos position.Position, current position.Validation) positio
 
 // checkIdentity verifies that pos belongs to this cluster, database and slot.
 func (v Validator) checkIdentity(pos position.Position) error {
-	newConnector := fault.Do("Or, for a new connector, use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT.")
 	id := v.Repl.Identity
 	if id.System != pos.System {
-		return fault.New(fault.CodeForeign, fault.ExitPosition, nil,
-			fmt.Sprintf("the checkpoint belongs to database cluster %s, but the server is %s", pos.System, id.System),
-			fault.Detail("Either the address now points to another server, or the connector's name was reused."),
-			fault.Do("Point OUTBOXD_SOURCE_URL at the server this connector has been reading."),
-			newConnector, fixes.NewServer)
+		return fault.New(fault.CodeForeign, fault.ExitPosition, nil, cmdline.DatabaseIsOther,
+			fault.Detail("The checkpoint belongs to database cluster %s, but this is %s.", pos.System, id.System),
+			cmdline.NewServerFix("outboxd recover --new-server"))
 	}
 	if id.Database != pos.Database || v.DB.Slot != pos.Slot {
 		return fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint belongs to slot %q in database %q, but the settings name slot %q in %q", pos.Slot, pos.Database, v.DB.Slot, id.Database),
 			fault.Do("To lose nothing, go back to database %q in OUTBOXD_SOURCE_URL and to OUTBOXD_POSTGRES_SLOT=%s as before.", pos.Database, pos.Slot),
-			newConnector, fixes.NewServer)
+			fault.Do("Or, for a new connector, use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT."), fixes.NewServer)
 	}
 	return nil
 }
@@ -131,36 +128,32 @@ func (v Validator) checkHistory(ctx context.Context, end pglogrepl.LSN, slot *ca
 		if end >= pos.LSN {
 			return nil
 		}
-		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
-			fmt.Sprintf("the checkpoint at %s is past the end of the server's WAL at %s", pos.LSN, end),
-			fault.Detail("The server was restored to an earlier state."),
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, cmdline.DatabaseIsBehind,
+			fault.Detail("Its WAL ends at %s, before the checkpoint at %s.", end, pos.LSN),
 			fixes.CheckHostAndRecover)
 	}
 	if timeline < pos.Timeline {
-		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
-			fmt.Sprintf("the server is on timeline %d at %s, but the checkpoint is on the newer timeline %d at %s", timeline, end, pos.Timeline, pos.LSN),
-			fault.Detail("The server is a former primary or an older backup."),
-			fault.Do("Point OUTBOXD_SOURCE_URL at the server that was promoted."),
-			fixes.Recover("To continue with this one instead, run"))
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, cmdline.DatabaseIsBehind,
+			fault.Detail("It is a former primary or an older backup: it is on timeline %d, but the checkpoint is on timeline %d.", timeline, pos.Timeline),
+			fault.Do("If another server was promoted, point OUTBOXD_SOURCE_URL at that one."),
+			fixes.Recover("Otherwise run"))
 	}
 
 	branch, err := v.Repl.SwitchPoint(ctx, pos.Timeline)
 	switch {
 	case client.HasCode(err, undefinedFile):
-		return fault.New(fault.CodeDiverged, fault.ExitPosition, err,
-			fmt.Sprintf("the server is on timeline %d at %s, the checkpoint is on timeline %d at %s, and the timeline history file is missing", timeline, end, pos.Timeline, pos.LSN),
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, err, "the database was restored or promoted, and may be behind what was published",
+			fault.Detail("It is on timeline %d, the checkpoint is on timeline %d, and the timeline history file is missing.", timeline, pos.Timeline),
 			fixes.CheckHostAndRecover)
 	case err != nil:
 		return err
 	case branch == 0:
-		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
-			fmt.Sprintf("the server is on timeline %d, which does not descend from timeline %d of the checkpoint at %s", timeline, pos.Timeline, pos.LSN),
-			fault.Detail("Its WAL ends at %s.", end),
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, cmdline.DatabaseIsBehind,
+			fault.Detail("It is on timeline %d, which does not descend from the checkpoint's timeline %d.", timeline, pos.Timeline),
 			fixes.CheckHostAndRecover)
 	case pos.LSN > branch:
-		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
-			fmt.Sprintf("the server left timeline %d at %s for timeline %d, and the checkpoint on timeline %d is past that, at %s", pos.Timeline, branch, timeline, pos.Timeline, pos.LSN),
-			fault.Detail("Rows that were published do not exist on this server."),
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, cmdline.DatabaseIsBehind,
+			fault.Detail("It left timeline %d at %s, before the checkpoint at %s.", pos.Timeline, branch, pos.LSN),
 			divergenceFix(slot, branch))
 	}
 	return nil
@@ -207,9 +200,9 @@ func (v Validator) SharedHistory(ctx context.Context, pos position.Position) (pg
 func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos position.Position) error {
 	name := v.DB.Slot
 	if slot == nil {
-		detail := fault.Detail("The checkpoint at %s refers to it.", pos.LSN)
+		detail := fault.Detail("It was dropped, or the database was restored from a backup, which has no slots.")
 		if v.Repl.Identity.Timeline != pos.Timeline {
-			detail = fault.Detail("The server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied.", pos.LSN)
+			detail = fault.Detail("The server was promoted since the checkpoint, in a failover or a restore: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied.")
 		}
 		hint := v.slotLossHint(ctx)
 		return fault.New(fault.CodePositionLost, fault.ExitPosition, v.Repl.SlotError(ctx), fmt.Sprintf("slot %q is gone", name),

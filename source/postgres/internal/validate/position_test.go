@@ -25,7 +25,7 @@ func TestPosition(t *testing.T) {
 		{"accepts an unchanged server", func(*scene) {}, outcome{}},
 
 		{"refuses another cluster", func(s *scene) { s.identity.System = "7002" },
-			outcome{code: fault.CodeForeign, found: "cluster 7001, but the server is 7002"}},
+			outcome{code: fault.CodeForeign, found: "a different server, as after an upgrade"}},
 		{"refuses another database", func(s *scene) { s.identity.Database = "other" },
 			outcome{code: fault.CodeForeign, found: `slot "slot" in "other"`}},
 		{"refuses another slot", func(s *scene) { s.objects.Slot = "other" },
@@ -33,13 +33,13 @@ func TestPosition(t *testing.T) {
 
 		{"accepts a WAL that ends at the position", func(s *scene) { s.walEnd = checkpointLSN }, outcome{}},
 		{"refuses a WAL that ends before the position", func(s *scene) { s.walEnd = checkpointLSN - 1 },
-			outcome{code: fault.CodeDiverged, found: "restored to an earlier state"}},
+			outcome{code: fault.CodeDiverged, found: "behind what was published, as after a restore or a failover. Its WAL ends"}},
 		{"refuses an older timeline", func(s *scene) { s.identity.Timeline = 1 },
 			outcome{code: fault.CodeDiverged, found: "former primary"}},
 		{"accepts a promotion after the position", func(s *scene) { s.promote(0x600) }, outcome{}},
 		{"accepts a promotion at the position", func(s *scene) { s.promote(checkpointLSN) }, outcome{}},
 		{"refuses a promotion before the position", func(s *scene) { s.promote(checkpointLSN - 1) },
-			outcome{code: fault.CodeDiverged, found: "Rows that were published do not exist"}},
+			outcome{code: fault.CodeDiverged, found: "behind what was published, as after a restore or a failover. It left timeline"}},
 		{"refuses a timeline of another descent", func(s *scene) { s.promote(0x600); s.history = "1\t0/600\tpromoted\n" },
 			outcome{code: fault.CodeDiverged, found: "does not descend"}},
 		{"refuses a timeline without a history", func(s *scene) { s.promote(0x600); s.Fail("TIMELINE_HISTORY", "58P01", "no file") },
@@ -57,7 +57,7 @@ func TestPosition(t *testing.T) {
 			outcome{code: fault.CodeDiverged, notInFix: rewind}},
 
 		{"refuses a missing slot", func(s *scene) { s.slot = nil },
-			outcome{code: fault.CodePositionLost, found: "refers to it: ERROR: the server's own explanation", notInFix: "Patroni"}},
+			outcome{code: fault.CodePositionLost, found: "which has no slots: ERROR: the server's own explanation", notInFix: "Patroni"}},
 		{"blames a promotion for a missing slot", func(s *scene) { s.slot = nil; s.promote(0x600) },
 			outcome{code: fault.CodePositionLost, found: "stays on the old primary"}},
 		{"blames Patroni for a missing slot", func(s *scene) { s.slot = nil; s.Answer(patroniQuery, row{true}) },

@@ -124,7 +124,7 @@ func explainPublicationMismatch(ctx context.Context, db *catalog.Conn, pos posit
 			fixes.Recover("Then run"))
 	case configuredExists:
 		return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
-			fmt.Sprintf("publication %q was dropped and recreated since the checkpoint", db.Publication),
+			fmt.Sprintf("publication %q was dropped and recreated, as in a restore from a dump", db.Publication),
 			fault.Detail("Rows committed in between are not in the stream."),
 			fixes.Recover("Run"))
 	case pos.Publication == 0: // a position given as an LSN

@@ -1,0 +1,18 @@
+package cmdline
+
+import "github.com/outboxd/outboxd/fault"
+
+// The headlines of two situations that every database, and a recovery, can find.
+const (
+	DatabaseIsBehind = "the database is behind what was published, as after a restore or a failover"
+	DatabaseIsOther  = "the database is a different server, as after an upgrade, a move or a restore from a dump"
+)
+
+// NewServerFix is the advice for a checkpoint of another server. recoverLine is the command with --new-server.
+func NewServerFix(recoverLine string) fault.Advice {
+	return fault.Join(
+		fault.Risk("New events wait in the outbox table, so do not delete its rows or the checkpoint."),
+		fault.Do("First make sure that OUTBOXD_SOURCE_URL is right. If it is not, correct it, and nothing is lost."),
+		fault.Run("If this server replaces the earlier one, run this command, which publishes the events that Kafka lacks:", recoverLine),
+		fault.Do("A new connector needs its own OUTBOXD_NAME and OUTBOXD_CHECKPOINT instead."))
+}
