@@ -41,6 +41,8 @@ type Restart struct {
 	Changes []string
 	// Repairs are those of the Changes that concern the publication, and not the slot.
 	Repairs []string
+	// DropsSlot is set if the Changes replace an existing slot.
+	DropsSlot bool
 	// Discarded is what the slot that Changes drops has yet to send, or nil if no slot is dropped that could be read.
 	Discarded *UnreadLog
 }

@@ -47,6 +47,12 @@ func (f *Fixture) RecoverJSON(exit int, rows map[string]int, args ...string) (r 
 	return r
 }
 
+// RecoverOnOneLine runs recover, and returns its output without the line breaks, which depend on the length of random names.
+func (f *Fixture) RecoverOnOneLine(args ...string) string {
+	f.T.Helper()
+	return strings.Join(strings.Fields(f.Run(0, append([]string{"recover"}, args...)...)), " ")
+}
+
 // RequireRecoverRefuses requires recover to fail with the code and texts, and to change nothing.
 func (f *Fixture) RequireRecoverRefuses(exit int, texts ...string) {
 	f.T.Helper()

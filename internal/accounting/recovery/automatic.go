@@ -43,7 +43,7 @@ func RunAutomatic(ctx context.Context, c *config.Config, conn Connector, saved s
 	if fix := conn.DB.SpaceFix(err); fix != "" {
 		err = spaceError{err, fix}
 	}
-	return nil, AutomaticError(c, lost, err, a.executor.begun)
+	return nil, AutomaticError(c, lost, err, a.executor.report != nil && a.executor.report.Begun)
 }
 
 // automaticRun is one call of RunAutomatic.

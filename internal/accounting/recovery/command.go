@@ -96,7 +96,7 @@ func (c *commandRun) diagnose(ctx context.Context) error {
 		if c.diagnosis, err = diagnose(ctx, c.job, stored); err != nil {
 			return err
 		}
-		if c.diagnosis.cause == "" && !stored.Checkpoint.Intent() {
+		if c.diagnosis.cause == "" {
 			if c.diagnosis.cause, err = c.findHiddenCause(ctx); err != nil {
 				return err
 			}
@@ -112,7 +112,7 @@ func (c *commandRun) isOnlySuspected() bool {
 }
 
 func (c *commandRun) notNeeded() *Report {
-	return &Report{Name: c.cfg.Name, DryRun: c.DryRun, CheckpointAt: c.diagnosis.intent.SavedAt, TopicsCompared: c.topicsCompared}
+	return &Report{Name: c.cfg.Name, DryRun: c.DryRun, CheckpointAt: c.diagnosis.intent.SavedAt, Story: Story{TopicsCompared: c.topicsCompared}}
 }
 
 func (c *commandRun) diagnoseAndFill(ctx context.Context, lease database.Lease) error {
@@ -151,7 +151,7 @@ func (c *commandRun) fillGap(ctx context.Context, lease database.Lease) error {
 	if c.previews && c.isPublishing(ctx) {
 		report.Pause = time.Since(began)
 		if fault.Is(refusal, fault.CodeDecisionNeeded) && c.isOutdated(ctx) {
-			report.Doubts = append(report.Doubts, "an instance has published meanwhile, so only the comparison under the lease shows whether a decision is needed")
+			report.addDoubt("an instance has published meanwhile, so the recovery compares again, and may then ask for a decision")
 			refusal = nil
 		}
 	}
@@ -181,6 +181,7 @@ func (c *commandRun) fillGap(ctx context.Context, lease database.Lease) error {
 		}
 		return err
 	}
+	report.Afterwards = fault.Join(report.Afterwards, e.remainingSteps())
 	if err := c.settleLosses(ctx, g); err != nil {
 		return err
 	}
@@ -190,8 +191,7 @@ func (c *commandRun) fillGap(ctx context.Context, lease database.Lease) error {
 	return fault.New(fault.CodeVerifyDiffers, fault.ExitFailure, nil,
 		fmt.Sprintf("the recovery finished, but %d of the missing rows were deleted before they could be published", report.Vanished),
 		fault.Risk("Those events are not in Kafka."),
-		fault.Do("Insert them again from a backup or from the application's data."),
-		fault.Do("The connector continues from the new position."))
+		fault.Do("Insert them again from a backup or from the application's data."))
 }
 
 // isOutdated reports whether an instance has read rows since the diagnosis, and the preview could not see them in the

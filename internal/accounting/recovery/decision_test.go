@@ -38,6 +38,8 @@ func (noLetters) Superseded(context.Context, []checkpoint.Parked, func(string, [
 	return nil
 }
 
+func (noLetters) ReadableEvents(context.Context, func(string, []byte)) error { return nil }
+
 // connectorOf returns a connector without neighbors or an earlier producer.
 func connectorOf(w *accountingtest.World) Connector {
 	return Connector{

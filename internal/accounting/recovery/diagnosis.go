@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
@@ -77,6 +78,11 @@ type diagnoser struct {
 // diagnose examines what the store holds. It fails if the problem calls for something other than a recovery, such as
 // correcting a setting.
 func diagnose(ctx context.Context, j *job, stored command.StoreContents) (*diagnosis, error) {
+	// A first start saves a checkpoint without a position, and deletes it again if it is refused. So beside an instance that
+	// is held there, it comes and goes with each retry, and says no more than a missing one.
+	if stored.Saved && stored.Checkpoint.Intent() {
+		stored.Saved, stored.Checkpoint.SavedAt = false, time.Time{}
+	}
 	j.Mappings.Recall(j.cfg, stored.Checkpoint)
 	result, err := newDiagnosis(stored)
 	if err != nil {
@@ -132,12 +138,10 @@ func (d diagnoser) validate(ctx context.Context, at source.Position) (failure *f
 	case !isUnreadableLog(err):
 		return nil, err
 	case command.IsForeign(failure) && !d.NewServer:
-		found := failure.Advice
+		found, flags := failure.Advice, d.Choices
+		flags.NewServer = true
 		return nil, fault.New(failure.Code, fault.ExitPosition, failure.Err, found.Found,
-			fault.Advice{Details: found.Details}, nothingChanged,
-			fault.Risk("Nothing is lost if a setting is wrong."),
-			fault.Do("Check OUTBOXD_SOURCE_URL, OUTBOXD_NAME and OUTBOXD_CHECKPOINT."),
-			fault.Run("If this server replaces the checkpoint's, after an upgrade or a move, run:", "outboxd recover --new-server"))
+			fault.Advice{Details: found.Details}, nothingChanged, cmdline.NewServerFix(d.commandWith(flags)))
 	}
 	return failure, nil
 }
@@ -186,8 +190,6 @@ func (d diagnoser) findCause(ctx context.Context) (string, error) {
 		return fmt.Sprintf("there is no checkpoint of %q in %s", d.cfg.Name, d.cfg.Checkpoint), nil
 	case len(d.reusedFrom(d.cfg)) > 0:
 		return fmt.Sprintf("publishing has stopped because new events of %s have the ids of published ones", d.stored.Checkpoint.Refused.Table), nil
-	case d.stored.Checkpoint.Intent():
-		return "", nil // there is no position to lose yet, and `outboxd run` finishes the first start
 	}
 	return d.causeDespiteValidPosition(ctx)
 }
@@ -204,11 +206,11 @@ func (d diagnoser) causeDespiteValidPosition(ctx context.Context) (string, error
 	d.bypassed = d.takeBypassReport() || len(d.state.Unpublished().Tables) > 0
 	switch {
 	case d.bypassed, d.state.Unpublished().Any():
-		return "the position is valid, but the log may not have every row", nil
+		return "some rows may have reached a table without passing through the database's log", nil
 	case d.state.HasGaps(tables):
-		return "the position is valid, but a part of the log was passed over", nil
+		return "the connector has skipped a part of the database's log", nil
 	case d.requestsEarlierRows():
-		return "the position is valid; comparing on request", nil
+		return "--since or --all-missing asks for earlier rows", nil
 	}
 	return "", nil
 }

@@ -30,9 +30,10 @@ type executor struct {
 	deleted deletedTopics
 	loaded  checkpoint.Checkpoint // as it was before the plan, for restoreTopics to go back to
 
-	begun    bool // the intent is saved
-	undone   bool // and was replaced by the earlier checkpoint again
+	undone   bool // the intent was replaced by the earlier checkpoint again
 	finished bool // the saved position is usable
+
+	result checkpoint.Checkpoint // as the engine has left it
 }
 
 // execute carries out a confirmed plan:
@@ -58,7 +59,7 @@ func (e *executor) execute(ctx context.Context) error {
 	if err := e.save(ctx, c); err != nil {
 		return err
 	}
-	e.begun = true
+	e.report.Begun = true
 	if err := e.restoreTopics(ctx); err != nil {
 		return err
 	}
@@ -171,9 +172,7 @@ func (e *executor) finish(ctx context.Context) error {
 	}
 	e.report.Position = c.Position
 	e.report.Parked = len(c.Parked)
-	for _, entry := range c.Parked {
-		e.report.ParkedEvents += entry.Events
-	}
+	e.result = c
 	state, err := evidence.Load(c)
 	if err != nil {
 		return err

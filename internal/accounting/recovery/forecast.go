@@ -211,6 +211,7 @@ func (f *forecaster) load(ctx context.Context) error {
 		return err
 	}
 	f.planner = newPlanner(f.job, f.diagnosis)
+	f.planner.consultLosses(ctx) // the note also has the erased rows
 
 	if nextStreak(f.diagnosis.state.Streak(), f.diagnosis).Recoveries > maxStreak {
 		f.found.add(fault.Do("Find what keeps dropping the slot or removing the log."),

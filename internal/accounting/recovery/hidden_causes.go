@@ -29,7 +29,7 @@ func (c *commandRun) findHiddenCause(ctx context.Context) (string, error) {
 	if len(bypassed) == 0 {
 		return c.causeInKafka(ctx)
 	}
-	return "the position is valid, but rows reached " + tenant.Some(bypassed) + " without passing through the log", nil
+	return "rows reached " + tenant.Some(bypassed) + " without passing through the database's log", nil
 }
 
 // causeInKafka is findHiddenCause for the rows that were read, but whose events Kafka lacks. Finding those takes a whole
@@ -53,7 +53,7 @@ func (c *commandRun) causeInKafka(ctx context.Context) (string, error) {
 	offers := c.diagnosis.state.Offers(losses, c.Today)
 	if missing := evidence.MissingOffers(offers); len(missing) > 0 {
 		c.knownMissing = !c.diagnosis.state.HasOpenBreak(losses) // that must be ended, even if no row is missing
-		return "the position is valid, but events are missing from their topics: " + missing[0].Events, nil
+		return "Kafka lacks " + missing[0].Events, nil
 	}
 	if c.verifiedCause != "" { // a second comparison would only prolong the pause
 		c.knownMissing = true
@@ -78,7 +78,7 @@ func (c *commandRun) causeByVerifying(ctx context.Context) (string, error) {
 	if err != nil || report.Counts[compare.Missing] == 0 {
 		return "", err
 	}
-	c.verifiedCause = fmt.Sprintf("the position is valid, but events are missing from their topics (%d)", report.Counts[compare.Missing])
+	c.verifiedCause = fmt.Sprintf("events are missing from their topics (%d)", report.Counts[compare.Missing])
 	return c.verifiedCause, nil
 }
 

@@ -72,19 +72,19 @@ func (j *job) underLease(ctx context.Context, patience time.Duration, steps func
 func (c *commandRun) underBorrowedLease(ctx context.Context) error {
 	patience := command.LeasePatience
 	ifHeld := fault.Join(
-		fault.Detail("It has kept or taken the lease, although this command has asked for that."),
+		fault.Detail("It has stayed or become active, although this command has asked it to wait."),
 		fault.Do("If `outboxd status` shows a recovery, wait until that has ended."),
-		fault.Do("Otherwise stop every instance. One on another node of a multi-primary cluster does not lend its lease."))
+		fault.Do("Otherwise stop every instance. One on another node of a multi-primary cluster cannot be asked to wait."))
 	sign, err := c.signOfOtherSettings(ctx)
 	if err != nil {
 		return command.DatabaseError(err)
 	}
 	if sign != "" {
-		ifHeld = fault.Join(fault.Detail("It was not asked to lend the lease, because %s.", sign),
+		ifHeld = fault.Join(fault.Detail("It was not asked to wait, because %s.", sign),
 			fault.Do("Check that this command has that instance's settings. If you mean to change them, stop every instance."))
 	} else {
 		c.Borrow()
-		c.onWaiting = func(holder string) { c.log.Info("asking for the lease", zap.String("holder", holder)) }
+		c.onWaiting = func(holder string) { c.log.Info("asking the active instance to wait", zap.String("holder", holder)) }
 		patience += c.cfg.DrainTimeout
 	}
 	err = c.underLease(ctx, patience, c.diagnoseAndFill)

@@ -63,10 +63,15 @@ func (s restoredServer) ScanLog(ctx context.Context, _ source.Position, _ string
 // plan runs a recovery that accepts the loss, up to its confirmation.
 func (s restoredServer) plan(t *testing.T) (*Report, error) {
 	t.Helper()
+	return s.run(t, "restored")
+}
+
+func (s restoredServer) run(t *testing.T, acceptGap string) (*Report, error) {
+	t.Helper()
 	conn := connectorOf(s.World)
 	conn.DB = s
 	return Run(t.Context(), s.Config, conn, Options{
-		Choices:  Choices{AcceptGapReason: "restored", NewServer: s.code == fault.CodeForeign},
+		Choices:  Choices{AcceptGapReason: acceptGap, NewServer: s.code == fault.CodeForeign},
 		Dir:      t.TempDir(),
 		Progress: noProgress,
 		Confirm:  func(*Report) error { return errPlanned },

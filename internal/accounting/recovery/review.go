@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -13,10 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source/sortkey"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // A refusal collects everything that an operator has to decide, so that the command which it suggests is not refused
@@ -68,54 +64,6 @@ type review struct {
 
 func newReview(j *job, g *gap) *review { return &review{job: j, gap: g, order: newOrderTest(j, g)} }
 
-// report describes the plan.
-func (r *review) report() *Report {
-	g := r.gap
-	return &Report{
-		Name: r.cfg.Name, DryRun: r.DryRun, Needed: true, Cause: g.diagnosis.cause, CheckpointAt: g.intent.SavedAt,
-		Rows: g.selector.Counts, Overtaken: g.Overtaken, Changes: g.restart.Changes, Assumption: r.assumption(),
-		// These need no flag: the statements settle the ids, and there is nothing to choose about the rest.
-		Doubts: slices.Concat(g.reused.Found, r.doubts(), r.rewound.Found, r.lostWithoutRows()), Statements: r.rewound.Statements,
-		Columns: r.guessedColumns(),
-	}
-}
-
-// guessedColumns describes each topic and key that no setting and no checkpoint has chosen.
-func (r *review) guessedColumns() (lines []string) {
-	if r.gap.diagnosis.stored.Checkpoint.Ledger != "" {
-		return nil
-	}
-	tables := map[string][]string{}
-	for _, t := range r.gap.tables {
-		if m, err := routing.Describe(r.cfg, t); err == nil && (m.DefaultTopic || m.DefaultKey) {
-			topic := strings.NewReplacer("{aggregate_type}", "{"+m.AggregateType+"}", "{event_type}", "{"+m.EventType+"}").Replace(m.Topic)
-			place := fmt.Sprintf("topic %s and key column %q", topic, cmp.Or(m.AggregateID, m.ID))
-			tables[place] = append(tables[place], m.Table)
-		}
-	}
-	for _, place := range slices.Sorted(maps.Keys(tables)) {
-		lines = append(lines, fmt.Sprintf("%s, for %s; if the earlier events had others, set OUTBOXD_COLUMN_… first",
-			place, tenant.Some(slices.Sorted(slices.Values(tables[place])))))
-	}
-	return lines
-}
-
-// doubts says why the gap may not be filled completely.
-func (r *review) doubts() []string {
-	return slices.Concat(r.losses.obstacles, doubtfulRows(r.gap.selector.Counts)).texts()
-}
-
-// lostWithoutRows says which events no recovery can publish if their rows are gone.
-func (r *review) lostWithoutRows() (doubts []string) {
-	if r.gap.logReusesIDs() {
-		doubts = append(doubts, withoutLogDoubt)
-	}
-	for _, topic := range r.gap.selector.LostWithoutRows() {
-		doubts = append(doubts, topic+" lost records, and the events whose rows were deleted may be lost for good")
-	}
-	return doubts
-}
-
 // run decides whether the recovery may go ahead. If events may be lost, duplicated or reordered, the operator must
 // agree with a flag of `outboxd recover`. Without that flag, it fails with a message that has the complete command line.
 func (r *review) run(ctx context.Context) (err error) {
@@ -149,11 +97,8 @@ func (r *review) run(ctx context.Context) (err error) {
 	if !f.hasReasons() {
 		return nil
 	}
-	var reasons fault.Advice
-	for _, found := range f.found {
-		reasons = fault.Join(reasons, fault.Detail("Reason: %s.", found))
-	}
-	return fault.New(f.code, fault.ExitConfig, nil, "the recovery needs a decision", reasons, nothingChanged, r.risk(), r.fixOf(f))
+	headline, reasons := r.explain(f)
+	return fault.New(f.code, fault.ExitConfig, nil, headline, reasons, nothingChanged, r.risk(), r.fixOf(f))
 }
 
 // findRewound returns the id counters that the database has taken back.
@@ -190,28 +135,6 @@ func (r *review) reviewIDs(f *refusal) {
 
 // idsAreSettled reports whether rows with the ids of other events need no mention as a loss.
 func (r *review) idsAreSettled() bool { return r.gap.reused.Any() || r.cfg.PublishesReusedIDs() }
-
-// assumption says what the plan takes for granted.
-func (r *review) assumption() string {
-	g := r.gap
-	var all []string
-	if change := g.selector.OtherSettings(); change != "" {
-		all = append(all, change+". Unless you have changed that on purpose, use its environment")
-	}
-	if n := g.selector.Assumed + g.oldAssumed; n > 0 {
-		all = append(all, fmt.Sprintf("rows without a record (%d) count as delivered, provided that %s", n, evidence.Assumption))
-	}
-	if r.losses.cleanedByAge {
-		all = append(all, "rows have been deleted, oldest first; none of the gap is gone, provided that only their age decides that")
-	}
-	if n := r.losses.erased; n > 0 {
-		all = append(all, fmt.Sprintf("some delivered rows (%d) have been deleted; none of the gap is gone, provided that those were single cases", n))
-	}
-	if trust, why := r.order.leastTrusted(&g.Conflicts); trust == sortkey.Untested {
-		all = append(all, why+"; they are published by that time")
-	}
-	return strings.Join(all, "; ")
-}
 
 // acceptedLoss is the argument of --accept-gap in a suggested command.
 const acceptedLoss = "publish what the table still has"
@@ -288,7 +211,7 @@ func (r *review) chooseCommands(f *refusal) {
 		}
 	case rows.MissingBeforeSince > 0:
 		f.effects = append(f.effects, "publishes the earlier rows too")
-		f.offerGivingUp(r.Choices, "earlier rows are not needed", "To accept the gap, and leave the earlier rows unpublished for good")
+		f.offerGivingUp(r.Choices, "earlier rows are not needed", "Only if no consumer needs the earlier rows, leave them unpublished for good")
 	case f.hasReasons(): // only a loss has to be accepted
 		f.effects = append(f.effects, remainderEffect(missing))
 	}
@@ -350,7 +273,12 @@ func (r *review) reviewUnattended(f *refusal) {
 // fixOf suggests how to proceed. The command that publishes the most comes first.
 func (r *review) fixOf(f *refusal) fault.Advice {
 	g := r.gap
-	fix := []fault.Advice{g.reused.Fix(), r.rewound.Fix()} // first, because the application may be writing already
+	var fix []fault.Advice
+	if g.intent.ReusedIDs && g.Extra.Count > 0 && !g.reused.Any() {
+		fix = append(fix, fault.Do("If this server is a replica that is still catching up, wait for it instead."))
+	}
+	ids := fault.Join(g.reused.Fix(), r.rewound.Fix()) // before the recovery, because the application may be writing already
+	fix = append(fix, ids)
 	if r.AcceptGapReason == "" {
 		fix = append(fix, r.losses.onlyInSlot.fix(r.commandWith(r.Choices)))
 	}
@@ -361,9 +289,13 @@ func (r *review) fixOf(f *refusal) fault.Advice {
 	}
 
 	if len(f.effects) == 0 {
-		f.effects = []string{"carries out the plan, which --dry-run shows"}
+		f.effects = []string{fmt.Sprintf("publishes the missing events (%d)", g.selector.Counts.toPublish())}
 	}
-	commands := []fault.Advice{fault.Run("This command "+strings.Join(f.effects, ". It ")+":", environment+r.commandWith(f.next))}
+	lead := "This command "
+	if len(ids.Fix) > 0 {
+		lead = "Then run this command. It "
+	}
+	commands := []fault.Advice{fault.Run(lead+strings.Join(f.effects, ". It ")+":", environment+r.commandWith(f.next))}
 	if f.instead != nil {
 		if g.Ambiguous.Count == 0 { // only the rows that the alternative leaves out needed an order
 			environment = ""
@@ -391,16 +323,4 @@ func (r *review) fixOf(f *refusal) fault.Advice {
 // MovedText introduces the recovery that leaves out the rows from before evidence.Audit.MovedAt. It ends with a clause.
 func MovedText(at time.Time) string {
 	return "If the connector was moved to this cluster or topic by " + at.Format("2006-01-02 15:04 UTC") + ", the earlier events were delivered to the old one. To go on without sending them again"
-}
-
-// risk says whether the gap may hold events that no recovery can publish.
-func (r *review) risk() fault.Advice {
-	switch {
-	case len(r.losses.obstacles) == 0:
-		return rowsAreSafe
-	case r.gap.intent.SavedAt.IsZero():
-		return fault.Risk("Events that were not yet published may be lost.")
-	}
-	savedAt := r.gap.intent.SavedAt.UTC().Format("2006-01-02 15:04 UTC")
-	return fault.Risk("Events that were not published by %s may be lost.", savedAt)
 }

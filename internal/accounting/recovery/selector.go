@@ -123,6 +123,8 @@ type Selector struct {
 	// their topics.
 	Ahead       int64
 	AheadTopics map[string]bool
+	// Repeats counts the rows to publish whose events were, or may have been, delivered before.
+	Repeats int64
 	// Assumed counts the rows that are delivered only if evidence.Assumption holds.
 	Assumed int64
 	// ReusedIDs are the rows to publish whose id is already on a different record in Kafka, and for which this
@@ -340,8 +342,12 @@ func (s *Selector) notePublished(row *compare.Absence, found evidence.Finding) {
 	s.Topics[row.Topic] = true
 	s.dueOf[row.Table]++
 	s.noteOldest(row)
-	if !s.AcknowledgingTopics[row.Topic] && s.WasAcknowledgedHere(row.Row, found) {
+	acknowledged := s.WasAcknowledgedHere(row.Row, found)
+	if acknowledged {
 		s.AcknowledgingTopics[row.Topic] = true
+	}
+	if acknowledged || found.Status == evidence.Delivered || found.Status == evidence.Unknown || found.Reason == evidence.ReasonVanished {
+		s.Repeats++
 	}
 	if row.HasSameIDRecord && !s.isOtherTenants(row, found) {
 		s.WithSameIDRecord.Add(row.Topic, row.ID)

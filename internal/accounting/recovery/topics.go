@@ -84,12 +84,14 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 		case mayCreate:
 			deleted.toCreate = append(deleted.toCreate, restored)
 			report.Changes = append(report.Changes, fmt.Sprintf("create the deleted topic %s, the default retention and no compaction", restored))
+			report.Actions = append(report.Actions, deed("create", "created", "the deleted topic %s, the default retention and no compaction", restored))
 			report.Afterwards = fault.Join(report.Afterwards, fault.Run(
-				fmt.Sprintf("outboxd cannot know the earlier settings of topic %q. If it had any of its own, such as retention.ms or cleanup.policy, restore them now:", topic),
+				fmt.Sprintf("If topic %q had settings of its own, such as retention.ms or cleanup.policy, restore them now:", topic),
 				c.Creator.AlterCommand(topic, "NAME=VALUE")))
 		default:
 			deleted.toAwait = append(deleted.toAwait, topic)
 			report.Changes = append(report.Changes, fmt.Sprintf("wait up to %s for an administrator to create the deleted topic %q", topicPatience, topic))
+			report.Actions = append(report.Actions, deed("wait", "waited", "for an administrator to create the deleted topic %q, because outboxd may not", topic))
 			report.TopicCommands = append(report.TopicCommands, c.Creator.Command(restored))
 		}
 	}
@@ -98,7 +100,7 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 	// it was asked to publish again.
 	if len(unknown) > 0 && c.skipsRejected(c.diagnosis) {
 		for _, topic := range unknown {
-			report.Doubts = append(report.Doubts, fmt.Sprintf("topic %q does not exist, so OUTBOXD_ON_REJECT=skip skips its missing events", topic))
+			report.addDoubt(fmt.Sprintf("topic %q does not exist, so OUTBOXD_ON_REJECT=skip skips its missing events", topic))
 		}
 		return deleted, nil
 	}
@@ -106,7 +108,7 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 		return deleted, nil
 	}
 	if c.DryRun {
-		report.Doubts = append(report.Doubts, topicIsMissing(unknown))
+		report.addDoubt(topicIsMissing(unknown))
 		return deleted, nil
 	}
 	return deleted, fault.New(fault.CodeSetupNeeded, fault.ExitConfig, nil, topicIsMissing(unknown), nothingChanged, rowsAreSafe,
@@ -155,7 +157,8 @@ func (e *executor) restoreTopics(ctx context.Context) error {
 	d, topics := e.gap.diagnosis, e.deleted.all()
 	// A connector that is down must not stay down for one topic, if its events can wait in the dead-letter topic.
 	if d.cannotRun() && e.cfg.MayPark() && e.cfg.OnReject != "skip" && e.gap.selector.Ahead == 0 && ctx.Err() == nil {
-		e.report.Doubts = append(e.report.Doubts, fmt.Sprintf("a deleted topic was not created, so its missing events are parked: %v", cause))
+		e.report.addDoubt(fmt.Sprintf("a deleted topic was not created, so its missing events are parked: %v", cause))
+		e.deleted, e.report.Actions, e.report.Afterwards = deletedTopics{}, e.logDeeds(e.gap), fault.Advice{}
 		return nil
 	}
 

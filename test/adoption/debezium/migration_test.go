@@ -369,7 +369,7 @@ func TestRecoveryRightAfterCutoverNoticesDeletedRows(t *testing.T) {
 	m.write(t, 1)
 	m.exec(t, "DELETE FROM outbox WHERE type IN ('10', '11')")
 	m.db.LosePosition(t)
-	expect.Contains(t, "recover", m.outboxd(t, 2, "recover", "--yes", "--reason", "slot lost"), "the newest row of public.outbox")
+	expect.Contains(t, "recover", m.run(t, 2, "recover", "--yes", "--reason", "slot lost", "--env-file", m.envFile).Log(), "the newest row of public.outbox")
 }
 
 // Debezium's records need not equal their rows, but that excuses neither a row without a record nor a later update.

@@ -92,13 +92,15 @@ func TestRecoverRestoresADeletedTopicBesideAPair(t *testing.T) {
 		output := f.AnswerInTerminal("yes", "recover")
 		close(writing)
 		<-written
-		expect.Contains(t, "recover", output, "Recovered: published")
+		expect.Contains(t, "recover", output, "Recovered: published", "It created the deleted topic", "They may have seen 20 of them", "outboxd parked release --all")
 		expect.Equal(t, "questions", strings.Count(output, "[yes/no]"), 1)
 		active := pair.await("active")
 		if f.Env["OUTBOXD_DELIVERY"] != "exactly-once" { // which releases them by itself
 			f.Paste(f.StatusCommands()...)
 		}
 		f.WaitMetric(active, "outboxd_parked_events", 0)
+		printed := e2e.PastedLines(output)
+		f.Paste(printed[len(printed)-1]) // the comparison
 		pair.finish()
 	})
 }
@@ -113,12 +115,12 @@ func TestPairContinuesAfterTheBorrowerHasFrozenOrDied(t *testing.T) {
 			pair.await("active")
 			command := harness.Start(t, f.CommandWithArgs("recover", "--all-missing", "--yes"))
 			command.MayFail()
-			command.WaitLog(t, "asking for the lease", 0)
+			command.WaitLog(t, "asking the active instance to wait", 0)
 			command.Signal(syscall.SIGSTOP)
 			for _, p := range pair.instances {
 				harness.Eventually(t, "the status says who has the lease", func() bool { return p.Status()["headline"] == lentHeadline })
 			}
-			expect.Contains(t, "status", f.StatusOnOneLine(), "The lease is lent to `outboxd recover`", "database session")
+			expect.Contains(t, "status", f.StatusOnOneLine(), "This instance waits for `outboxd recover`", "database session")
 			f.CommitOld("a", 2)
 			command.Signal(end)
 			pair.await("active")

@@ -270,7 +270,7 @@ func TestRecoveryToAMistakenTopicLeavesItsRowsMissing(t *testing.T) {
 	f.LosePosition()
 	mistaken := f.CopyWith()
 	renameTopic(mistaken)
-	e2e.RequireText(t, mistaken.Run(0, "recover", "--yes"), "use its environment", true)
+	e2e.RequireText(t, mistaken.RecoverOnOneLine("--yes"), "use its environment", true)
 
 	f.Verify(1).RequireCounts(t, "before a start", map[string]int{"missing": 3})
 	f.StartActive().Stop(t)

@@ -169,7 +169,7 @@ func TestRecoveryGetsPastAnEventWithASenselessTopic(t *testing.T) {
 	f.CommitOld("a", 2)
 	f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + harness.Unique("junk-") + "', 'b', 'made', '{}')")
 	f.LosePosition()
-	expect.Contains(t, "a dry run", f.Run(0, "recover", "--dry-run"), "does not exist")
+	expect.Contains(t, "a dry run", f.RecoverOnOneLine("--dry-run"), "does not exist")
 	fixes := f.CommandsOf(f.RunProcess(2, "recover", "--yes"))
 	f.PasteShell(fixes[len(fixes)-1])
 	expect.Contains(t, "verify", f.Run(0, "verify", "--allow-repeats"), "3 events delivered", "1 excluded")
@@ -321,7 +321,7 @@ func TestRestoredTopicHasItsEarlierPartitions(t *testing.T) {
 	before := placement()
 	harness.DeleteTopic(t, f.Topics[0])
 
-	expect.Contains(t, "recover", f.Run(0, "recover", "--yes"), "with 11 partitions")
+	expect.Contains(t, "recover", f.RecoverOnOneLine("--yes"), "with 11 partitions")
 	expect.Equal(t, "each key has its earlier partition", maps.Equal(placement(), before), true)
 }
 
@@ -335,7 +335,7 @@ func TestRecoveryThatSkipsRejectedEventsRestoresADeletedTopic(t *testing.T) {
 	f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('senseless', 'b', 'made', '{}')")
 	f.LosePosition()
 
-	plan := f.Run(0, "recover", "--dry-run")
+	plan := f.RecoverOnOneLine("--dry-run")
 	expect.Contains(t, "the plan", plan, "create the deleted topic")
 	expect.Contains(t, "the plan", plan, `senseless" does not exist, so OUTBOXD_ON_REJECT=skip skips its missing events`)
 

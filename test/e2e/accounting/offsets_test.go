@@ -206,7 +206,7 @@ func TestLossWithoutRowsIsReportedUntilARecoveryHasSaidSo(t *testing.T) {
 	e2e.RequireExit(t, failed, 1, "verify_undecided", "lost records")
 	require.Equal(t, "the first command", f.CommandsOf(failed)[0], "outboxd recover")
 
-	expect.Contains(t, "recover", f.Run(0, "recover", "--yes"), "may be lost for good")
+	expect.Contains(t, "recover", f.RecoverOnOneLine("--yes"), "may be lost for good")
 	f.Verify(0)
 	f.RequirePurge(0, e2e.RowCounts{})
 	purging{Fixture: f.Fixture}.requireQuietUntilStopped()

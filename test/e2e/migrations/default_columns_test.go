@@ -314,7 +314,8 @@ func TestRemovedKeyColumnHoldsThePair(t *testing.T) {
 	a.DeleteCheckpoint()
 	a.add("aggregate_type", "")
 	a.Set("OUTBOXD_COLUMN_AGGREGATE_TYPE=aggregatetype", "OUTBOXD_COLUMN_AGGREGATE_ID=")
+	a.Set("OUTBOXD_LOG_FORMAT=console")
 	plan := harness.Start(t, a.CommandWithArgs("recover", "--dry-run"))
 	plan.Wait(t)
-	e2e.RequireText(t, plan.Stdout(), `topic outbox.event.{aggregatetype} and key column "id"`, true)
+	e2e.RequireText(t, strings.Join(strings.Fields(plan.Stdout()+plan.Log()), " "), `topic outbox.event.{aggregatetype} and key column "id"`, true)
 }

@@ -135,6 +135,10 @@ func TestRestoreBesideRunningPair(t *testing.T) {
 			}
 			manual := strings.TrimSpace(e2e.CodeBlocks(t, "operate/recovery.md", "Restored database", "sh")[0])
 			expect.Equal(t, "the printed command", strings.TrimSuffix(commands[first], " --new-server"), manual)
+			expect.Contains(t, "the held instance's cause", fmt.Sprint(held.Fields["found"]), "a restore")
+			refused := f.RunProcess(2, append(strings.Fields(commands[first])[1:], "--yes")...)
+			e2e.RequireExit(t, refused, 2, "decision_needed", "the database is behind what was published")
+			expect.Lacks(t, "the refusal", refused.Stdout()+refused.Log(), "the application deletes")
 			expect.Equal(t, "statements were printed", len(f.FollowRecovery(commands[first])) > 0, true)
 
 			for _, p := range pair {

@@ -55,7 +55,7 @@ func (c *connector) looksTruncated(e *event) bool {
 	return c.purged && (((undated || e.exposedToGap) && c.world.idsMayMislead()) || (kept && (undated || c.tooManyToList() || e.exposedToGap)))
 }
 
-var unknownRows = regexp.MustCompile(`Reason: (\d+) rows are unknown`)
+var unknownRows = regexp.MustCompile(`(\d+) rows are unknown`)
 
 // noteDoubts records whether a recovery has had more to doubt than the imported rows without a record. Those alone are no
 // reason to publish anything.

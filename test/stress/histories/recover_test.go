@@ -13,13 +13,13 @@ type recoveryOutcome struct {
 	refusal string // why one of those recoveries needed a further flag or setting
 }
 
-// acceptedGap is a recovery with --accept-gap whose output says that some rows stay out.
+// acceptedGap is a recovery with --accept-gap whose output says that it did not publish some rows.
 type acceptedGap struct{ rows int }
 
-var staysOut = regexp.MustCompile(`(?m)^stays out +(\d+) (created before --since|may have expired|may have been left out)`)
+var notPublished = regexp.MustCompile(`(\d+)\s+(?:missing|unknown)\s+rows?\s+\(`)
 
 // rowsGivenUp returns the number of rows that the output of recover says will not be published, although they may be missing.
-func rowsGivenUp(output string) int { return sumOfMatches(staysOut, output) }
+func rowsGivenUp(output string) int { return sumOfMatches(notPublished, output) }
 
 // sumOfMatches adds up the numbers that the first group of a pattern matches.
 func sumOfMatches(pattern *regexp.Regexp, text string) (sum int) {

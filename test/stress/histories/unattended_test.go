@@ -176,6 +176,9 @@ func (c *connector) judgeStop(stop result) {
 	c.violate(stopsNeedlessly, "%s", stop.found)
 }
 
+// databaseIsBehind takes the place of the signs of deleted rows if a counter has gone back too, as after TRUNCATE.
+const databaseIsBehind = "behind what was published"
+
 // stopReason is a reason for leaving a recovery to the operator.
 type stopReason struct {
 	name string
@@ -200,10 +203,10 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	missing := filter(c.events, (*event).owed)
 
 	deletedEvents := some(func(e *event) bool { return e.deletedByApp && !e.discarded() })
-	allow(deletedEvents && !c.onlyOldRowsExpired(), "deleted rows", "records in Kafka have no row", "has read is gone", "too young for", "events are not in Kafka")
+	allow(deletedEvents && !c.onlyOldRowsExpired(), "deleted rows", "records in Kafka have no row", "has read is gone", "too young for", "events are not in Kafka", databaseIsBehind)
 	allow(c.world.connectors > 1, "shared topics", "records in Kafka have no row")
 	allow(!some(func(e *event) bool { return e.inTable && !e.leftOut }), "empty table", "an outbox table is empty")
-	allow(c.idsReused, "reused ids", "the id of a different event")
+	allow(c.idsReused, "reused ids", "the id of a different event", databaseIsBehind)
 	allow(c.swapped || some(func(e *event) bool { return e.owed() && (e.passedOver || e.bypassed) }), "earlier rows", "from before the checkpoint are not in Kafka")
 	allow(absent && (tallyInDoubt || c.leftOutUnknown()), "doubtful rows", "parked or left out on purpose", "retention or compaction")
 	allow(!c.recoveryProvable(missing), "order", "cannot be put in order", "later events of the same key", "is unknown: ")
@@ -212,7 +215,7 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	allow(c.world.database == postgres && c.world.ids != serialIDs, "untested order", "too few delivered events")
 	allow(c.world.ids == uuidIDs && c.world.created == noTime, "order", "no integer")
 	allow(c.swapped && c.world.database == postgres, "publication", "the publication needs a repair")
-	allow(some(func(e *event) bool { return e.undone }), "undone events", "records in Kafka have no row", "published ids up to", "has read is gone")
+	allow(some(func(e *event) bool { return e.undone }), "undone events", "records in Kafka have no row", "published ids up to", "has read is gone", databaseIsBehind)
 	allow(c.relayRecordsGone(), "doubtful rows", "parked or left out on purpose", "retention or compaction")
 	allow(some(func(e *event) bool { return e.inTable && e.erased() }), "deleted topic", "later events of the same key", "from before the checkpoint are not in Kafka")
 	allow(c.hasUpdatedPayload() || c.relayRecordLooksAltered(), "updated payload", "the id of a different event", "or the row was changed")

@@ -240,7 +240,8 @@ func describeRestart(p provision.Provisioner, state serverObjects) (plan databas
 		plan.Repairs = state.pub.Repairs(p.Tables)
 	}
 	plan.Changes = slices.Clone(plan.Repairs)
-	if state.slot != nil {
+	plan.DropsSlot = state.slot != nil
+	if plan.DropsSlot {
 		plan.Changes = append(plan.Changes, fmt.Sprintf("drop slot %q", p.DB.Slot))
 	}
 	plan.Changes = append(plan.Changes, fmt.Sprintf("create slot %q", p.DB.Slot))

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/recovery"
+	"github.com/outboxd/outboxd/internal/base/expect"
+)
+
+func TestRecoveryText(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		change func(*recovery.Report)
+		err    error
+		want   string
+	}{
+		"a dry run": {
+			change: func(r *recovery.Report) { r.DryRun, r.Published, r.Position = true, 0, "" },
+			want: `Recoverable: slot "s" is gone. The recovery will publish 3 events that Kafka lacks. It will create slot "s". ` +
+				`It will not repeat the 45 events that had been delivered. Consumers get the events in order. There is no sign that any event is lost. ` +
+				`This was a dry run, which changed nothing. To recover, run: outboxd recover --env-file shop.env`,
+		},
+		"a success": {
+			want: `Recovered: published 3 events that Kafka lacked. The cause of the recovery: slot "s" is gone. It created slot "s". ` +
+				`It did not repeat the 45 events that had been delivered. Consumers get the events in order. There is no sign that any event is lost. Then run: outboxd verify --env-file shop.env`,
+		},
+		"repeats, rows that stay, and a risk": {
+			change: func(r *recovery.Report) {
+				r.Actions, r.Repeats, r.Overtaken.Count, r.Risks = nil, 2, 1, []string{"Some may be lost."}
+				r.Rows.Parked, r.Rows.Expired = 2, 1
+			},
+			want: `Recovered: published 3 events that Kafka lacked. The cause of the recovery: slot "s" is gone. ` +
+				`It did not repeat the 45 events that had been delivered. It did not publish 2 parked rows (in the dead-letter topic), or 1 unknown row (may have expired). ` +
+				`Consumers get 1 event out of order, after a later one of the same key. They may have seen 2 of them before, and can discard those by their ids. ` +
+				`Some may be lost. Then run: outboxd verify --env-file shop.env`,
+		},
+		"rows vanish": {
+			change: func(r *recovery.Report) { r.Actions, r.Rows.Delivered, r.Published, r.Vanished = nil, 0, 0, 3 },
+			err:    fault.New(fault.CodeVerifyDiffers, fault.ExitFailure, nil, "rows were deleted"),
+			want: `Incomplete: published 0 of the 3 events that Kafka lacked. The cause of the recovery: slot "s" is gone. ` +
+				`The events of 3 rows are lost, because those were deleted during the recovery. Then run: outboxd verify --env-file shop.env`,
+		},
+		"a refusal speaks for itself": {
+			change: func(r *recovery.Report) { r.Published, r.Position = 0, "" },
+			err:    fault.New(fault.CodeDecisionNeeded, fault.ExitConfig, nil, "slot is gone"),
+		},
+	} {
+		r := &recovery.Report{
+			Needed: true, Rows: recovery.Counts{Delivered: 45, FromTable: 2, FromLog: 1}, Published: 3, Position: "p",
+			Story: recovery.Story{
+				Problem: `slot "s" is gone`, InOrder: true, Command: "outboxd recover", Afterwards: fault.Run("Then run:", "outboxd verify"),
+				Actions: []recovery.Deed{{Planned: `It will create slot "s".`, Done: `It created slot "s".`}},
+			},
+		}
+		if c.change != nil {
+			c.change(r)
+		}
+		text := (&process{envFile: "shop.env"}).recoveryText(r, c.err)
+		expect.Equal(t, name, strings.Join(strings.Fields(text), " "), c.want)
+	}
+}
