@@ -11,8 +11,8 @@ const (
 // NewServerFix is the advice for a checkpoint of another server. recoverLine is the command with --new-server.
 func NewServerFix(recoverLine string) fault.Advice {
 	return fault.Join(
-		fault.Risk("New events wait in the outbox table, so do not delete its rows or the checkpoint."),
-		fault.Do("First make sure that OUTBOXD_SOURCE_URL is right. If it is not, correct it, and nothing is lost."),
+		fault.Risk("Nothing is lost while the outbox table keeps the new events, so do not delete its rows or the checkpoint."),
+		fault.Do("First make sure that OUTBOXD_SOURCE_URL names the right server."),
 		fault.Run("If this server replaces the earlier one, run this command, which publishes the events that Kafka lacks:", recoverLine),
 		fault.Do("A new connector needs its own OUTBOXD_NAME and OUTBOXD_CHECKPOINT instead."))
 }
