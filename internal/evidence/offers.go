@@ -31,8 +31,10 @@ type Offer struct {
 	Missing bool
 	// Parked means that an Audit has found some of them parked. Their release sends them to the earlier place.
 	Parked bool
-	Events string // describes them
-	Topic  string // that has lost them, or "" for a move or for many topics
+	// OnlyCluster means that the connector has moved from one Kafka cluster to another, and has kept its topics and keys.
+	OnlyCluster bool
+	Events      string // describes them
+	Topic       string // that has lost them, or "" for a move or for many topics
 
 	hasRows   bool
 	keys      []string // of its periods, incidents and breaks
@@ -132,7 +134,7 @@ func (s *State) earlierPlaceOffers(today Today) (offers []Offer) {
 				m := move{place.Until.UnixMicro(), later[place.Until.UnixMicro()]}
 				later[m.until]++
 				if moves[m] == nil {
-					moves[m] = &Offer{Events: describePlace(place, today.difference(name, place.Settings, record.Settings))}
+					moves[m] = &Offer{Events: describePlace(place, today.difference(name, place.Settings, record.Settings)), OnlyCluster: true}
 				}
 				current = moves[m]
 			}
@@ -140,6 +142,7 @@ func (s *State) earlierPlaceOffers(today Today) (offers []Offer) {
 				current.keys = append(current.keys, place.key)
 				current.hasRows = current.hasRows || place.hasRows
 				current.Missing = current.Missing || place.lost
+				current.OnlyCluster = current.OnlyCluster && differInClusterOnly(place.Settings, record.Settings)
 			}
 		}
 	}
@@ -150,6 +153,13 @@ func (s *State) earlierPlaceOffers(today Today) (offers []Offer) {
 		offers = append(offers, *moves[m])
 	}
 	return offers
+}
+
+// differInClusterOnly reports whether two places are the same topic and key in different Kafka clusters.
+func differInClusterOnly(earlier, now Settings) bool {
+	isKafka := earlier.Cluster != ledger.Stdout && now.Cluster != ledger.Stdout
+	earlier.Cluster = now.Cluster
+	return isKafka && !earlier.OtherPlace(now)
 }
 
 func hashOfKeys(keys []string) string {

@@ -79,8 +79,10 @@ func (t Today) difference(table string, earlier, now Settings) string {
 		add("another sink", "stdout")
 	case earlier.Cluster == ledger.Stdout:
 		add("the stdout sink", brokers)
+	case brokers == "":
+		add("another cluster", "")
 	default:
-		add("another cluster", brokers)
+		add("another cluster than "+brokers, "")
 	}
 	if ledger.Differ(earlier.Place, now.Place) {
 		place := ""

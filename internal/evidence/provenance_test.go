@@ -216,13 +216,13 @@ func TestDifferenceNamesWhatHasChanged(t *testing.T) {
 	today := Today{Brokers: []string{"k1:9092", "k2:9092"}, Place: func(string) string { return `topic "b"` }}
 	now := Settings{Cluster: "new", Place: "b", IDAt: "header:id", Format: "raw"}
 	for want, change := range map[string]func(*Settings){
-		"another cluster (now k1:9092,k2:9092)":      func(s *Settings) { s.Cluster = "old" },
+		"another cluster than k1:9092,k2:9092":       func(s *Settings) { s.Cluster = "old" },
 		"the stdout sink (now k1:9092,k2:9092)":      func(s *Settings) { s.Cluster = ledger.Stdout },
 		`another topic, key or id (now topic "b")`:   func(s *Settings) { s.Place, s.Cluster = "a", "" },
 		"another location of the id (now header:id)": func(s *Settings) { s.IDAt = "json:$.id" },
 		"another format": func(s *Settings) { s.Format = "envelope" },
 
-		`another cluster (now k1:9092,k2:9092) and another topic, key or id (now topic "b")`: func(s *Settings) { s.Cluster, s.Place = "old", "a" },
+		`another cluster than k1:9092,k2:9092 and another topic, key or id (now topic "b")`: func(s *Settings) { s.Cluster, s.Place = "old", "a" },
 	} {
 		earlier := now
 		change(&earlier)

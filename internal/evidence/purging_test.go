@@ -425,7 +425,7 @@ func TestCommandWithOtherSettings(t *testing.T) {
 		{"a new topic", history{moveTo("b"), configure("c")}, evidence.Mismatch{Found: prefix + "another topic, key or id", OtherPlace: true}},
 		{"an earlier topic", history{moveTo("b"), configure("a")}, evidence.Mismatch{Found: prefix + "another topic, key or id", OtherPlace: true, Outdated: true}},
 		{"a new topic after a release", history{asRelease, publish("2"), moveTo("b"), configure("c"), usePayload("json")}, evidence.Mismatch{Found: prefix + "another topic, key or id", OtherPlace: true}},
-		{"another cluster", history{useCluster("x"), restart, useCluster("y")}, evidence.Mismatch{Found: prefix + "another cluster (now y)", OtherPlace: true}},
+		{"another cluster", history{useCluster("x"), restart, useCluster("y")}, evidence.Mismatch{Found: prefix + "another cluster than y", OtherPlace: true}},
 		{"the cluster of a recovery", history{useCluster("x"), restart, useCluster("y"), recoverWith(plan{})}, evidence.Mismatch{}},
 		{
 			"those of a recovery that another has undone", history{configure("b"), recoverWith(plan{}), configure("a"), recoverWith(plan{}), configure("c")},
