@@ -6,7 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
 )
@@ -161,15 +163,28 @@ func (p *process) copyCheckpoint(ctx context.Context, origin, destination string
 		return err
 	}
 
-	outcome := "already present"
-	if copied {
-		outcome = "copied"
+	outcome := fmt.Sprintf("Copied the checkpoint from %s to %s.", from.Checkpoint, store)
+	if !copied {
+		outcome = fmt.Sprintf("The checkpoint is already in %s.", store)
 	}
-	if store != p.cfg.Checkpoint.String() {
-		outcome += "; set " + cmdline.Setting("OUTBOXD_CHECKPOINT", store) + " for the next start"
+	next := p.addEnvFile(stepAfterCopy(p.cfg.Checkpoint, to.Checkpoint, len(c.Parked) > 0))
+	return p.printResult(checkpointJSON(c, store), checkpointText(c, store)+outcome+"\n"+display.Format(next.Fix))
+}
+
+// stepAfterCopy says how to go on with a copy of the checkpoint. A copy from Kafka to a file is the export of a move to
+// another cluster, which keeps the configured store.
+func stepAfterCopy(configured, written config.Checkpoint, anyParked bool) fault.Advice {
+	isExport := configured.Topic != "" && written.Topic == ""
+	switch {
+	case written.String() == configured.String():
+		return fault.Do("Start the connector with these settings, and never again with the earlier ones, whose checkpoint goes out of date.")
+	case isExport && anyParked:
+		return fault.Do("Do not move to another Kafka cluster yet, because the parked events would stay behind. Delete the file, start the connector, and release or drop them first.")
+	case isExport:
+		return fault.Run("To move to another Kafka cluster, set OUTBOXD_KAFKA_BROKERS to it, create the topics there, and import the file:",
+			"outboxd checkpoint copy --from "+cmdline.ShellWord(written.String()))
 	}
-	next := fmt.Sprintf("%s. The checkpoint in %s is kept and will become stale.\n", outcome, from.Checkpoint)
-	return p.printResult(checkpointJSON(c, store), checkpointText(c, store)+next)
+	return fault.Do("Set %s for the next start. The earlier checkpoint is kept, and goes out of date.", cmdline.Setting("OUTBOXD_CHECKPOINT", written.String()))
 }
 
 func (p *process) deleteCheckpoint(ctx context.Context, parked bool) error {

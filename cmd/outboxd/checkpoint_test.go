@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/config"
 )
 
 const encodedPosition = "pg1?system=7&timeline=1&database=shop&slot=orders&publication=2&lsn=0/1A2B3C8"
@@ -53,4 +54,15 @@ func TestCheckpointShowWithMissingOrDamagedFile(t *testing.T) {
 	o = invoke(t, environ, "checkpoint", "show")
 	o.expectExit(3)
 	o.expectLogged("code", "checkpoint_unreadable")
+}
+
+func TestCopyAdvisesOnlyTheNextStep(t *testing.T) {
+	t.Parallel()
+	topic, file := config.Checkpoint{Topic: "checkpoints"}, config.Checkpoint{Path: "move.checkpoint"}
+	export := stepAfterCopy(topic, file, false)
+	expect.Equal(t, "the command after an export", strings.Join(export.Commands(), ";"), "outboxd checkpoint copy --from file:move.checkpoint")
+	expect.Lacks(t, "the advice after an export", export.String(), "OUTBOXD_CHECKPOINT")
+	expect.Prefix(t, "with parked events", stepAfterCopy(topic, file, true).String(), "Do not move")
+	expect.Prefix(t, "after an import", stepAfterCopy(topic, topic, false).String(), "Start the connector")
+	expect.Prefix(t, "after a change of the store", stepAfterCopy(file, topic, false).String(), "Set OUTBOXD_CHECKPOINT=kafka:checkpoints ")
 }

@@ -1,14 +1,10 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"os"
-	"slices"
+	"io"
 	"strings"
 	"time"
 
@@ -20,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
@@ -36,7 +33,6 @@ type verifyOptions struct {
 	addEnvFile func(fault.Advice) fault.Advice
 	// mayHideUpdates is set if a Postgres publication of inserts could explain altered records.
 	mayHideUpdates bool
-	lacksTopic     bool // a topic that has missing events does not exist
 }
 
 func newVerifyCommand(p *process) *cobra.Command {
@@ -131,8 +127,7 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 
 	// The report is printed even if the verification has failed. failure then determines the exit code.
 	o.addEnvFile = p.addEnvFile
-	o.lacksTopic = slices.ContainsFunc(report.MissingTopics, func(topic string) bool { return found.lacksEvents[topic] })
-	text, failure := verifyText(report, answers, found.shown(), o)
+	text, failure := verifyText(report, answers, found.first, o)
 	if o.SelectsByValue() && len(answers) == 0 && report.Events > 0 {
 		p.log.Warn("too many rows are selected to list each event", zap.Int("at_most", verify.MaxListed),
 			zap.String("fix", "Select fewer, as with --since, --until or --where."))
@@ -140,6 +135,12 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 	result := verifyResult{Report: report, Examples: found.shown(), Events: eventsJSON(answers)}
 	if err := p.printResult(result, text); err != nil {
 		return err
+	}
+	if f := fault.As(failure); f != nil && p.console && !p.json { // the report has begun with what was found
+		m := display.Of(f)
+		rest := display.Wrap(append(m.Details, m.Risk)...) + display.Format(p.addEnvFile(m.Advice).Fix) + display.Pointer(f.Code) + "\n"
+		_, _ = io.WriteString(escaped(p.stderr), rest) // if stderr fails, there is nowhere to report that
+		return shownFault{failure}
 	}
 	return failure
 }
@@ -230,65 +231,4 @@ func (p *process) compare(ctx context.Context, options verify.Options, wait wait
 		options.Wait = min(nextWait, left)
 		nextWait = 2 * options.Wait
 	}
-}
-
-// shownExamples is the number of examples that verify prints.
-const shownExamples = 20
-
-// examples keeps the first findings for display, and writes all of them to a file.
-type examples struct {
-	differences []compare.Finding // such as a missing or altered record
-	others      []compare.Finding // such as an event that is pending or parked
-	lacksEvents map[string]bool   // by topic
-	path        string            // --out; may be empty
-	out         *json.Encoder     // writes to path
-}
-
-// collect calls run, a comparison that passes its findings to x.add. They replace those of an earlier comparison.
-func (x *examples) collect(run func() (compare.Report, error)) (compare.Report, error) {
-	x.differences, x.others, x.lacksEvents = nil, nil, map[string]bool{}
-	if x.path == "" {
-		return run()
-	}
-	file, err := os.OpenFile(x.path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return compare.Report{}, usageError("verify: --out: %v", err)
-	}
-	w := bufio.NewWriter(escaped(file))
-	x.out = json.NewEncoder(w)
-	report, err := run()
-	return report, errors.Join(err, w.Flush(), file.Close())
-}
-
-// shown returns the examples to print, differences first.
-func (x *examples) shown() []compare.Finding {
-	room := shownExamples - len(x.differences)
-	others := x.others[:min(len(x.others), room)]
-	return append(slices.Clip(x.differences), others...)
-}
-
-func (x *examples) add(e compare.Finding) error {
-	if e.Kind == compare.Missing {
-		x.lacksEvents[e.Topic] = true
-		// The rejection of a deleted topic's events causes duplicates, which must not crowd out the missing events.
-		isDuplicate := func(f compare.Finding) bool { return f.Kind == compare.Duplicate }
-		if i := slices.IndexFunc(x.differences, isDuplicate); i >= 0 && len(x.differences) == shownExamples {
-			x.differences = slices.Delete(x.differences, i, i+1)
-		}
-	}
-	list := &x.others
-	switch e.Kind {
-	case compare.Missing, compare.Undecided, compare.Altered, compare.OutOfOrder, compare.Duplicate, compare.Suspect:
-		list = &x.differences
-	}
-	if len(*list) < shownExamples {
-		*list = append(*list, e)
-	}
-	if x.out == nil {
-		return nil
-	}
-	if err := x.out.Encode(e); err != nil {
-		return fmt.Errorf("write an example: %w", err)
-	}
-	return nil
 }

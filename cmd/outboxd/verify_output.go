@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -41,145 +40,174 @@ func eventsJSON(answers []verify.Answer) (events []verifiedEvent) {
 	return events
 }
 
-// verifyText returns verify's output for a person, and its error unless the report is a success.
-func verifyText(r compare.Report, answers []verify.Answer, shown []compare.Finding, o verifyOptions) (string, error) {
-	headline, failure := summarizeReport(r, o)
-	var sentences strings.Builder
+// findingsByKind has the first findings of each kind, in the order of their ids.
+type findingsByKind = map[compare.Kind][]compare.Finding
+
+// verifyText returns verify's output for a person, and its error unless the report is a success. The error has the risk and
+// the next step.
+func verifyText(r compare.Report, answers []verify.Answer, first findingsByKind, o verifyOptions) (string, error) {
+	var b strings.Builder
 	for _, answer := range answers {
-		sentences.WriteString(answer.String() + "\n")
+		b.WriteString(answer.String() + "\n")
 	}
-	text := sentences.String()
+	notes := notesText(r, o)
+
+	if failure := findFailure(r, o); failure != nil {
+		b.WriteString("Not verified: " + failure.Found + ".\n")
+		listed := append(o.differenceKinds(), compare.Undecided, compare.Suspect, compare.Rejected)
+		if len(answers) > 0 { // they do not locate a record that is repeated or out of order
+			listed = slices.DeleteFunc(listed, func(k compare.Kind) bool { return k != compare.Duplicate && k != compare.OutOfOrder })
+		} else if o.Against == "" {
+			b.WriteString(countsText(r))
+		}
+		b.WriteString(notes)
+		for _, kind := range listed {
+			b.WriteString(listText(kind, first[kind], r, o))
+		}
+		return b.String() + display.Format(o.addEnvFile(offersFix(r)).Fix), failure
+	}
+
+	n := countRows(r)
+	waiting := n[evidence.Pending] + n[evidence.Parked] + n[evidence.Excluded]
 	switch {
-	case len(answers) > 0 && failure == nil && o.SelectsByValue():
-		return text + headline + "\n" + caveatsText(r, o), nil
-	case len(answers) > 0 && failure == nil:
+	case len(answers) > 0 && !o.SelectsByValue():
 		if o.FromID != o.ToID && r.Unsettled() { // the range may have pending events whose rows are deleted
-			text += headline + "\n"
+			b.WriteString(successText(r, o) + "\n")
 		}
-		return text, nil
-	case len(answers) > 0:
-		// The answers do not locate a duplicate or a record that is out of order.
-		shown = slices.DeleteFunc(slices.Clone(shown), func(f compare.Finding) bool {
-			return f.Kind != compare.Duplicate && f.Kind != compare.OutOfOrder
-		})
-		return text + headline + "\n" + caveatsText(r, o) + examplesText(shown, 0), failure
-	case failure == nil && o.Against == "" && r.Unsettled(): // this verdict does not count the delivered events
-		return headline + "\n" + countsText(r) + caveatsText(r, o), nil
-	case failure == nil:
-		return headline + "\n" + caveatsText(r, o), nil
+		return b.String(), nil
+	case o.SelectsByValue() && waiting > 0:
+		fmt.Fprintf(&b, "Not all of these events have reached consumers: %s.\n", statusList(n))
+	case o.Against == "" && r.Unsettled():
+		b.WriteString(successText(r, o) + "\n" + countsText(r))
+	default:
+		b.WriteString(successText(r, o) + "\n")
 	}
-
-	var unlisted int64
-	shown = slices.DeleteFunc(slices.Clone(shown), func(f compare.Finding) bool { return !o.lists(f.Kind) })
-	if o.out == "" {
-		unlisted = -int64(len(shown))
-		for kind, n := range r.Counts {
-			if o.lists(kind) {
-				unlisted += n
-			}
-		}
-	}
-	return headline + "\n" + countsText(r) + caveatsText(r, o) + examplesText(shown, unlisted), failure
+	return b.String() + notes + display.Format(o.addEnvFile(nextStep(r, o)).Fix), nil
 }
 
-// lists reports whether the text names the events of a kind. Those that are delivered and in order are only counted.
-func (o verifyOptions) lists(kind compare.Kind) bool {
-	switch kind {
-	case compare.Expired, compare.Compacted:
-		return false
-	case compare.Extra, compare.Duplicate:
-		return slices.Contains(o.differenceKinds(), kind)
+// nextStep says what is left to do after a report that is no failure.
+func nextStep(r compare.Report, o verifyOptions) fault.Advice {
+	switch fix := offersFix(r); {
+	case len(fix.Fix) > 0:
+		return fix
+	case countRows(r)[evidence.Parked] > 0:
+		return fault.Run("Parked events reach consumers only once they are released. To see the cause and the fix, run:", "outboxd parked list")
+	case o.Against == "" && r.Unsettled() && r.NotRunning:
+		return notRunningFix
+	case o.Against == "" && r.Unsettled():
+		return fault.Run("Before you rely on their delivery, wait for them:", "outboxd verify --wait --allow-repeats")
 	}
-	return true
+	return fault.Advice{}
 }
 
-// statusOfKind has the kinds of findings that are a status.
-var statusOfKind = map[compare.Kind]evidence.Status{
-	compare.Expired:   evidence.Delivered,
-	compare.Compacted: evidence.Delivered,
-	compare.Pending:   evidence.Pending,
-	compare.Parked:    evidence.Parked,
-	compare.Skipped:   evidence.Excluded,
-	compare.Missing:   evidence.Missing,
-	compare.Undecided: evidence.Unknown,
-}
-
-func countStatuses(r compare.Report) map[evidence.Status]int64 {
-	n := map[evidence.Status]int64{}
-	maps.Copy(n, r.RejectedByStatus)
-	n[evidence.Delivered] += r.Matched
-	for kind, status := range statusOfKind {
-		n[status] += r.Counts[kind]
+// countRows divides the compared rows by their status.
+func countRows(r compare.Report) map[evidence.Status]int64 {
+	n := map[evidence.Status]int64{
+		evidence.Pending:  r.Counts[compare.Pending] - r.RowlessPending,
+		evidence.Parked:   r.Counts[compare.Parked],
+		evidence.Excluded: r.Counts[compare.Skipped],
+		evidence.Missing:  r.Counts[compare.Missing],
+		evidence.Unknown:  r.Counts[compare.Undecided] - r.RowlessUndecided,
+	}
+	delivered := r.Events
+	for _, others := range n {
+		delivered -= others
+	}
+	n[evidence.Delivered] = max(delivered, 0)
+	for status, rows := range r.RejectedByStatus {
+		n[status] += rows
 	}
 	return n
 }
 
-// countsText has a line for each status that some event has.
-func countsText(r compare.Report) string {
-	var b strings.Builder
-	row := labeledRows(&b, 12)
-	n := countStatuses(r)
+// statusList returns, for example, "2 are delivered, and 1 is parked".
+func statusList(n map[evidence.Status]int64) string {
+	var clauses []string
 	for _, status := range []evidence.Status{
 		evidence.Delivered, evidence.Pending, evidence.Parked, evidence.Excluded, evidence.Missing, evidence.Unknown,
 	} {
 		if n[status] > 0 {
-			row(status.String(), "%d", n[status])
+			clauses = append(clauses, are(n[status], "")+" "+status.String())
 		}
 	}
-	return b.String()
+	return joinClauses(clauses)
 }
 
-// caveatsText says what the verdict leaves unsaid, and what limited the comparison.
-func caveatsText(r compare.Report, o verifyOptions) string {
+// countsText gives the statuses of all compared rows.
+func countsText(r compare.Report) string {
+	rows := r.Events + r.Counts[compare.Rejected]
+	if rows == 0 {
+		return ""
+	}
+	text := fmt.Sprintf("Of the %s compared, %s.\n", plural(rows, "row"), statusList(countRows(r)))
+	if r.RowlessPending > 0 {
+		text += fmt.Sprintf("Besides those, %s pending in the log.\n", are(r.RowlessPending, "event"))
+	}
+	return text
+}
+
+// notesText says what the verdict leaves unsaid, and what limited the comparison, with a line for each fact.
+func notesText(r compare.Report, o verifyOptions) string {
 	var b strings.Builder
-	count := func(n int64, noun, text string) {
+	count := func(n int64, noun, format string) {
 		if n > 0 {
-			fmt.Fprintf(&b, "%s %s\n", plural(n, noun), text)
+			fmt.Fprintf(&b, format+"\n", plural(n, noun))
+		}
+	}
+	name := func(names []string, format string) {
+		for _, name := range names {
+			fmt.Fprintf(&b, format+"\n", name)
 		}
 	}
 	if o.Against == "" {
-		count(r.Counts[compare.Expired]-r.Elsewhere, "event", "delivered (expired from Kafka)")
-		count(r.Earlier-r.Elsewhere, "event", "delivered with earlier settings")
-		count(r.Elsewhere, "event", "delivered with earlier settings, before a move, with no record here")
-		count(r.Counts[compare.Compacted], "event", "delivered (compacted)")
-		count(r.Counts[compare.Extra], "record", "without a row (purged, deleted or another producer's)")
+		count(r.Counts[compare.Expired]-r.Elsewhere, "delivered event", "Retention has removed %s from Kafka.")
+		count(r.Counts[compare.Compacted], "delivered event", "Compaction has removed %s from Kafka.")
+		count(r.Earlier-r.Elsewhere, "event", "That includes %s delivered with earlier settings.")
+		if hasOnlyLeftCluster(r) {
+			count(r.Elsewhere, "event", "%s went to the earlier Kafka cluster; only if consumers need them in this one too, run `outboxd replay --where true`.")
+		} else {
+			count(r.Elsewhere, "event", "Today's topics have no record of %s delivered with earlier settings, before a move.")
+		}
+		count(r.Counts[compare.Extra], "record", "Kafka also has %s without a row (purged, deleted or another producer's).")
 	} else {
-		count(r.Counts[compare.Expired]+r.Counts[compare.Pending], "event", "outside the common range")
-		count(r.Rewritten, "event", "equal only apart from nulls, empty arrays, digits or quoting that Debezium changes in JSON; consumers will see that difference")
+		count(r.Counts[compare.Expired]+r.Counts[compare.Pending], "event", "That leaves out %s outside the common range.")
+		count(r.Rewritten, "event", "Consumers will see a difference in %s equal only apart from nulls, empty arrays, digits or quoting that Debezium changes in JSON.")
 	}
-	count(r.Assumed, "event", "without a record counted as delivered, provided that "+evidence.Assumption)
-	count(r.Counts[compare.Rejected], "row", "rejected by the mapping")
+	count(r.Assumed, "event", "Counting %s without a record as delivered assumes that "+evidence.Assumption+".")
+	count(r.Counts[compare.Rejected], "row", "The mapping rejects %s.")
 	if o.allowDuplicates {
-		count(r.Counts[compare.Duplicate], "duplicate", "accepted")
+		count(r.Counts[compare.Duplicate], "duplicate", "Kafka has %s, which --allow-repeats accepts.")
 	}
-	count(r.Counts[compare.Suspect], "record", "in a suspect order, which concurrent transactions could explain")
-	count(r.NoID, "record", "without an id; specify its location with --id")
+	count(r.Counts[compare.Suspect], "record", "Kafka has %s in a suspect order, which concurrent transactions could explain.")
+	count(r.NoID, "record", "Kafka has %s without an id; --id says where to find it.")
 	if r.OtherSettings != "" && r.OtherSettingsHold {
-		fmt.Fprintf(&b, "every row has its record, but %s\n", r.OtherSettings)
+		fmt.Fprintf(&b, "Although every row has its record, %s.\n", r.OtherSettings)
 	}
-	for _, id := range r.NotFound {
-		fmt.Fprintf(&b, "no selected row belongs to the aggregate %q; Kafka is not searched for the events of deleted or purged rows\n", id)
-	}
-	for _, t := range r.MissingTopics {
-		fmt.Fprintf(&b, "topic %s does not exist\n", t)
-	}
+	name(r.NotFound, "Kafka is not searched for the events of deleted or purged rows, and no selected row belongs to the aggregate %q.")
+	isNamed := func(topic string) bool { return slices.Contains(r.AbsentTopics, topic) }
+	name(slices.DeleteFunc(slices.Clone(r.MissingTopics), isNamed), "Topic %q does not exist.")
 	if r.DeniedDeadLetters != "" && r.Counts[compare.Missing] > 0 {
-		fmt.Fprintf(&b, "%s cannot be read, so events parked there count as missing\n", r.DeniedDeadLetters)
+		fmt.Fprintf(&b, "%s cannot be read, so events parked there count as missing.\n", r.DeniedDeadLetters)
 	}
-	for _, t := range r.GrownUnderTraffic {
-		b.WriteString(cmdline.GrownUnderTraffic(t) + "\n")
+	for _, topic := range r.GrownUnderTraffic {
+		fmt.Fprintf(&b, "Note that %s.\n", cmdline.GrownUnderTraffic(topic))
 	}
-	for _, t := range r.OpenTransactions {
-		fmt.Fprintf(&b, "%s ends in an open transaction: records after its start were not read\n", t)
-	}
-	if len(r.Offers) > 0 && r.Counts[compare.Missing] == 0 && !r.NeedsRecovery { // otherwise a recovery comes first, in the fix
-		b.WriteString(display.Format(o.addEnvFile(offersFix(r)).Fix))
-	}
+	name(r.OpenTransactions, "%s ends in an open transaction: records after its start were not read.")
 	return b.String()
 }
 
-// offersFix advises on what can still be given up, although no compared row is missing.
+// hasOnlyLeftCluster reports whether the rows that purging keeps are all from before a move to another Kafka cluster. Unlike
+// another topic or key, that is hardly a mistake.
+func hasOnlyLeftCluster(r compare.Report) bool {
+	return len(r.Offers) > 0 && !slices.ContainsFunc(r.Offers, func(o evidence.Offer) bool { return o.Missing || !o.OnlyCluster })
+}
+
+// offersFix advises on the rows that purging keeps, although no compared row is missing.
 func offersFix(r compare.Report) (fix fault.Advice) {
+	needsRecovery := r.Counts[compare.Missing] > 0 || r.NeedsRecovery // which comes first, in the failure's fix
+	if needsRecovery || hasOnlyLeftCluster(r) {
+		return fix
+	}
 	missing := evidence.MissingOffers(r.Offers)
 	if slices.ContainsFunc(missing, func(o evidence.Offer) bool { return o.Parked }) { // a consent now would let purging delete them
 		return fault.Join(
@@ -195,37 +223,54 @@ func offersFix(r compare.Report) (fix fault.Advice) {
 	return fault.Join(fix, evidence.AdviseGivingUp(r.Offers, ""))
 }
 
-// findingLabel returns a finding's status or, for a delivered event, what is wrong with its record.
-func findingLabel(f compare.Finding) string {
-	if f.Kind == compare.Rejected {
-		return f.Verdict.Status.String()
-	}
-	if status, ok := statusOfKind[f.Kind]; ok {
-		return status.String()
-	}
-	return strings.ReplaceAll(string(f.Kind), "_", " ")
+var listHeadings = map[compare.Kind]string{
+	compare.Missing:    "Missing",
+	compare.Undecided:  "Unknown",
+	compare.Altered:    "Altered",
+	compare.OutOfOrder: "Out of order",
+	compare.Duplicate:  "Repeated",
+	compare.Suspect:    "In a suspect order",
+	compare.Rejected:   "Rejected by the mapping",
+	compare.Extra:      "Only in the other relay's topics",
 }
 
-func examplesText(shown []compare.Finding, unlisted int64) string {
-	var b strings.Builder
-	for _, e := range shown {
-		var words []string
-		if e.Topic != "" {
-			words = append(words, e.Topic)
-		}
-		if e.ID != "" { // otherwise the finding is about a table
-			words = append(words, "id "+e.ID)
-		}
-		if e.Partition >= 0 {
-			words = append(words, fmt.Sprintf("at %d/%d", e.Partition, e.Offset))
-		}
-		if e.Detail != "" {
-			words = append(words, "("+e.Detail+")")
-		}
-		fmt.Fprintf(&b, "  %-12s %s\n", findingLabel(e), strings.Join(words, " "))
+// listText lists the first findings of a kind, and counts the rest. A reason that they share is in the heading.
+func listText(kind compare.Kind, first []compare.Finding, r compare.Report, o verifyOptions) string {
+	if len(first) == 0 {
+		return ""
 	}
-	if unlisted > 0 {
-		fmt.Fprintf(&b, "  and %d more; --out FILE writes all of them\n", unlisted)
+	first = first[:min(len(first), listedExamples)]
+	reason := func(f compare.Finding) string {
+		if f.Detail == "" || (kind == compare.Missing && slices.Contains(r.AbsentTopics, f.Topic)) { // the verdict has it
+			return ""
+		}
+		return " (" + f.Detail + ")"
+	}
+	shared := reason(first[0])
+	if first[0].ID == "" || slices.ContainsFunc(first, func(f compare.Finding) bool { return reason(f) != shared }) {
+		shared = ""
+	}
+
+	var b strings.Builder
+	b.WriteString(listHeadings[kind] + shared + ":\n")
+	for _, f := range first {
+		if f.ID == "" && f.Topic == "" { // it is about a table or a topic
+			b.WriteString("  " + f.Detail + "\n")
+			continue
+		}
+		b.WriteString("  event " + f.ID)
+		if f.Topic != "" {
+			b.WriteString(", topic " + f.Topic)
+		}
+		if f.Partition >= 0 {
+			fmt.Fprintf(&b, ", partition %d, offset %d", f.Partition, f.Offset)
+		}
+		b.WriteString(strings.TrimPrefix(reason(f), shared) + "\n")
+	}
+	if more := r.Counts[kind] - int64(len(first)); more > 0 && o.out != "" {
+		fmt.Fprintf(&b, "  and %d more, which are in %s\n", more, o.out)
+	} else if more > 0 {
+		fmt.Fprintf(&b, "  and %d more; --out FILE writes all of them\n", more)
 	}
 	return b.String()
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -59,7 +60,7 @@ func TestUndecidedEventsFailWithTheirOwnCode(t *testing.T) {
 	if !fault.Is(err, fault.CodeVerifyDiffers) {
 		t.Fatalf("with a difference: got %v, want the code %s", err, fault.CodeVerifyDiffers)
 	}
-	expect.Contains(t, "with a difference", err.Error(), "1 missing, 50 unknown")
+	expect.Contains(t, "with a difference", err.Error(), "1 event is missing")
 }
 
 func differenceError(r compare.Report, against, allowDuplicates bool) error {
@@ -69,6 +70,12 @@ func differenceError(r compare.Report, against, allowDuplicates bool) error {
 	}
 	_, err := summarizeReport(r, o)
 	return err
+}
+
+// summarizeReport returns the text for a report without examples, and its error.
+func summarizeReport(r compare.Report, o verifyOptions) (string, error) {
+	o.addEnvFile = new(process).addEnvFile
+	return verifyText(r, nil, nil, o)
 }
 
 func TestVerifyVerdict(t *testing.T) {
@@ -101,19 +108,19 @@ func TestVerifyVerdict(t *testing.T) {
 		{
 			compare.Report{Counts: counts{compare.Pending: 5}},
 			true,
-			"Undecided: the table has no rows to compare, and the log has 5 events",
+			"Not verified: the table has no rows to compare, and the log has 5 events",
 			"outboxd status",
 		},
 		{
 			compare.Report{Events: 1, Matched: 1, WhyLogNotRead: "there is no checkpoint"},
 			true,
-			"Undecided: the log may hold events",
+			"Not verified: the log may hold events",
 			"connector's environment",
 		},
 		{
 			compare.Report{CaughtUp: true, Counts: counts{compare.Missing: 1}, OldestAbsent: created},
 			false,
-			"Differences: 1 missing",
+			"Not verified: 1 event is missing from Kafka.",
 			"`outboxd recover --since 2026-03-08`",
 		},
 		{
@@ -124,7 +131,7 @@ func TestVerifyVerdict(t *testing.T) {
 				NewestUnverified: created,
 			},
 			false,
-			"Undecided: ",
+			"Not verified: it is unknown whether 1 event reached Kafka.",
 			"--since 2026-03-10T01:00:01Z`",
 		},
 	} {
@@ -189,35 +196,114 @@ func TestOnlyAMissingEventNeedsARecoveryBeforeTheCensus(t *testing.T) {
 func TestVerifyText(t *testing.T) {
 	t.Parallel()
 	type counts = map[compare.Kind]int64
-	shown := []compare.Finding{{Kind: compare.Undecided, Topic: "t", ID: "7", Partition: -1, Detail: "why"}, {Kind: compare.Extra, Topic: "t", ID: "1"}}
-	delivered := []verify.Answer{{ID: "42", Status: evidence.Delivered, Detail: "there"}}
+	delivered := verify.Answer{ID: "42", Status: evidence.Delivered, Detail: "there"}
+	unknown := compare.Finding{Kind: compare.Undecided, Topic: "t", ID: "7", Partition: -1, Detail: "why"}
 	for name, c := range map[string]struct {
-		events  int64
-		counts  counts
-		id      string
-		answers []verify.Answer
-		want    []string
+		report        compare.Report
+		findings      []compare.Finding
+		id, aggregate string
+		answers       []verify.Answer
+		want          []string
 	}{
-		"a pass": {events: 2, want: []string{"Verified: 2 events delivered, and none is missing or pending."}},
-		"purged rows": {events: 2, counts: counts{compare.Extra: 36}, want: []string{
+		"a pass": {report: compare.Report{Events: 2}, want: []string{"Verified: 2 events delivered, and none is missing or pending."}},
+		"purged rows": {report: compare.Report{Events: 2, Counts: counts{compare.Extra: 36}}, want: []string{
 			"Verified: 2 events delivered, and none is missing or pending.",
-			"36 records without a row (purged, deleted or another producer's)",
+			"Kafka also has 36 records without a row (purged, deleted or another producer's).",
 		}},
-		"a failure": {events: 2, counts: counts{compare.Extra: 36, compare.Undecided: 1}, want: []string{
-			"Undecided: no differences were found, but the status of 1 event is unknown.",
-			"delivered    2",
-			"unknown      1",
-			"36 records without a row (purged, deleted or another producer's)",
-			"  unknown      t id 7 (why)",
-		}},
-		"one event under load": {events: 1, counts: counts{compare.Pending: 5}, id: "42", answers: delivered, want: []string{"Event 42 is delivered: there."}},
-		"no row has the id":    {id: "42", want: []string{"Nothing to verify: no selected row has an id in this range."}},
+		"a failure": {
+			report:   compare.Report{Events: 3, Counts: counts{compare.Undecided: 1, compare.Pending: 4}, RowlessPending: 4},
+			findings: []compare.Finding{unknown},
+			want: []string{
+				"Not verified: it is unknown whether 1 event reached Kafka.",
+				"Of the 3 rows compared, 2 are delivered, and 1 is unknown.",
+				"Besides those, 4 events are pending in the log.",
+				"Unknown (why):",
+				"  event 7, topic t",
+			},
+		},
+		"unlogged rows that may be deleted": {
+			report:   compare.Report{Events: 3, Counts: counts{compare.Undecided: 1}, RowlessUndecided: 1, UndecidedTables: 1, Unlogged: true},
+			findings: []compare.Finding{{Kind: compare.Undecided, Partition: -1, Detail: "table outbox: why"}},
+			want: []string{
+				"Not verified: some rows never reached the log, so events may be missing from Kafka.",
+				"Of the 3 rows compared, 3 are delivered.",
+				"Unknown:",
+				"  table outbox: why",
+			},
+		},
+		"a move to another cluster": {
+			report: compare.Report{Events: 5, Counts: counts{compare.Expired: 3}, Earlier: 3, Elsewhere: 3, Offers: []evidence.Offer{{OnlyCluster: true}}},
+			want: []string{
+				"Verified: 5 events delivered, and none is missing or pending.",
+				"3 events went to the earlier Kafka cluster; only if consumers need them in this one too, run `outboxd replay --where true`.",
+			},
+		},
+		"an aggregate with a parked event": {
+			report:    compare.Report{Events: 2, Counts: counts{compare.Parked: 1}},
+			aggregate: "a",
+			answers:   []verify.Answer{delivered, {ID: "43", Status: evidence.Parked}},
+			want: []string{
+				"Event 42 is delivered: there.",
+				"Event 43 is parked.",
+				"Not all of these events have reached consumers: 1 is delivered, and 1 is parked.",
+				"Parked events reach consumers only once they are released. To see the cause and",
+				"the fix, run:",
+				"  outboxd parked list",
+			},
+		},
+		"one event under load": {
+			report: compare.Report{Events: 1, Counts: counts{compare.Pending: 5}, RowlessPending: 5},
+			id:     "42", answers: []verify.Answer{delivered}, want: []string{"Event 42 is delivered: there."},
+		},
+		"no row has the id": {id: "42", want: []string{"Nothing to verify: no selected row has an id in this range."}},
 	} {
-		var o verifyOptions
-		o.FromID, o.ToID = c.id, c.id
-		got, _ := verifyText(compare.Report{Events: c.events, Matched: c.events, CaughtUp: true, Counts: c.counts}, c.answers, shown, o)
+		o := verifyOptions{addEnvFile: new(process).addEnvFile}
+		o.FromID, o.ToID, o.Aggregates = c.id, c.id, strings.Fields(c.aggregate)
+		c.report.CaughtUp = true
+		got, _ := verifyText(c.report, c.answers, collectExamples(t, c.findings).first, o)
 		expect.Equal(t, name, got, strings.Join(c.want, "\n")+"\n")
 	}
+}
+
+func collectExamples(t *testing.T, findings []compare.Finding) *examples {
+	t.Helper()
+	var found examples
+	_, err := found.collect(func() (compare.Report, error) {
+		for _, f := range findings {
+			_ = found.add(f) // only a file can fail
+		}
+		return compare.Report{}, nil
+	})
+	expect.NoError(t, "collect", err)
+	return &found
+}
+
+func TestVerifyListsTheFirstMissingEventsAndCountsTheRest(t *testing.T) {
+	t.Parallel()
+	var findings []compare.Finding
+	for i := range 755 {
+		id := i*101%755 + 1 // each id once, in no order
+		f := compare.Finding{Kind: compare.Parked, Topic: "orders", ID: fmt.Sprint(id), Partition: -1}
+		if id <= 170 {
+			f.Kind, f.Detail = compare.Missing, "the topic does not exist"
+		}
+		findings = append(findings, f)
+	}
+	topics := []string{"orders"}
+	report := compare.Report{
+		Events: 775, Counts: map[compare.Kind]int64{compare.Missing: 170, compare.Parked: 585}, CaughtUp: true, NeedsRecovery: true,
+		MissingTopics: topics, AbsentTopics: topics, DeletedTopics: topics, BrokenTopics: []string{`topic "orders"`},
+	}
+	want := `Not verified: topic "orders" was deleted, and 170 events are missing from Kafka.
+Of the 775 rows compared, 20 are delivered, 585 are parked, and 170 are missing.
+Missing:
+`
+	for id := range listedExamples {
+		want += fmt.Sprintf("  event %d, topic orders\n", id+1)
+	}
+	got, err := verifyText(report, nil, collectExamples(t, findings).first, verifyOptions{addEnvFile: new(process).addEnvFile})
+	expect.Equal(t, "text", got, want+"  and 160 more; --out FILE writes all of them\n")
+	expect.Equal(t, "commands", strings.Join(fault.As(err).Commands(), ";"), "outboxd recover")
 }
 
 func TestVerifyNamesTheFlagsForOneEvent(t *testing.T) {
@@ -228,15 +314,9 @@ func TestVerifyNamesTheFlagsForOneEvent(t *testing.T) {
 }
 
 func TestDuplicatesDoNotCrowdOutMissingEvents(t *testing.T) {
-	var found examples
-	_, err := found.collect(func() (compare.Report, error) {
-		for range shownExamples {
-			_ = found.add(compare.Finding{Kind: compare.Duplicate}) // only a file can fail
-		}
-		return compare.Report{}, found.add(compare.Finding{Kind: compare.Missing})
-	})
-	expect.NoError(t, "collect", err)
-	shown := found.shown()
+	t.Parallel()
+	duplicates := slices.Repeat([]compare.Finding{{Kind: compare.Duplicate}}, shownExamples)
+	shown := collectExamples(t, append(duplicates, compare.Finding{Kind: compare.Missing})).shown()
 	expect.Equal(t, "examples", len(shown), shownExamples)
-	expect.Equal(t, "the last example", shown[len(shown)-1].Kind, compare.Missing)
+	expect.Equal(t, "the first example", shown[0].Kind, compare.Missing)
 }

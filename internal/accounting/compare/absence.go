@@ -226,6 +226,9 @@ func (c *Comparison) explainAndCount(event *absentEvent, keyReplaced bool) Findi
 	}
 	if finding.Kind == Missing && slices.Contains(c.report.MissingTopics, finding.Topic) {
 		finding.Detail = "the topic does not exist"
+		if !slices.Contains(c.report.AbsentTopics, finding.Topic) {
+			c.report.AbsentTopics = append(c.report.AbsentTopics, finding.Topic)
+		}
 	}
 	c.report.noteAbsent(finding.Kind, verdict, &event.expected)
 	return finding

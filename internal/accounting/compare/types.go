@@ -154,6 +154,8 @@ type Report struct {
 
 	PositionError string `json:"positionError,omitempty"` // why the connector cannot resume from its checkpoint
 
+	// PositionProblem is PositionError without the details.
+	PositionProblem string `json:"-"`
 	// WhyLogNotRead says why the log after the checkpoint could not be read, if it could not.
 	WhyLogNotRead string `json:"-"`
 	// NeedsRecovery means that `outboxd recover` needs no --since, because the position is lost, the checkpoint
@@ -168,6 +170,13 @@ type Report struct {
 	UndecidedTables int64 `json:"-"`
 	// BrokenTopics describes the topics whose offsets have gone back, if that leaves events missing or undecided.
 	BrokenTopics []string `json:"-"`
+	// AbsentTopics are those of MissingTopics that should have had an event, and DeletedTopics those that have had one.
+	AbsentTopics, DeletedTopics []string `json:"-"`
+	// Unlogged means that some rows are known not to have reached the log.
+	Unlogged bool `json:"-"`
+	// RowlessPending counts the pending events whose rows were not compared, and RowlessUndecided the undecided findings
+	// that are about a table or a topic.
+	RowlessPending, RowlessUndecided int64 `json:"-"`
 	// GrownUnderTraffic names the topics that got more partitions without a pause.
 	GrownUnderTraffic []string `json:"-"`
 	// AwaitsCensus means that a running instance is about to take a census, which may settle the undecided findings.

@@ -41,8 +41,8 @@ func TestUndeliveredEventsNeedAbandon(t *testing.T) {
 	for reason, then := range map[string]func(*accountingtest.World){
 		"1 event is pending":              func(w *accountingtest.World) { w.Insert(3); w.Delete(3) },
 		"the log is gone":                 (*accountingtest.World).LoseLog,
-		"without passing through the log": func(w *accountingtest.World) { w.InsertUnlogged(3) },
-		"was passed over":                 func(w *accountingtest.World) { w.Apply(evidence.Gap{}); w.Deliver() },
+		"never reached the log": func(w *accountingtest.World) { w.InsertUnlogged(3) },
+		"may not have read every row":                 func(w *accountingtest.World) { w.Apply(evidence.Gap{}); w.Deliver() },
 	} {
 		t.Run(reason, func(t *testing.T) {
 			t.Parallel()

@@ -3,7 +3,6 @@ package teardown
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"strings"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -120,13 +119,18 @@ func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 	}
 	bypassed, err := t.Bypassed(ctx, proof.Checkpoint)
 	if len(bypassed) > 0 {
-		r.WhyUnknown = fmt.Sprintf("rows reached %s without passing through the log, and `outboxd recover` has not published them", strings.Join(bypassed, ", "))
+		r.WhyUnknown = unloggedReason(bypassed)
 	}
 	return err
 }
 
+func unloggedReason(tables []string) string {
+	return "some rows of " + strings.Join(tables, ", ") + " never reached the log, and `outboxd recover` has not published them"
+}
+
 // whyCountIncomplete says why more events may be undelivered than the proof counts as pending, or returns "".
 func (t *teardown) whyCountIncomplete(proof *evidence.Proof) string {
+	state, _ := evidence.Load(proof.Checkpoint) // the proof has loaded it too
 	switch {
 	case !proof.CoversAll(len(t.cfg.Tables)):
 		return "a snapshot is unfinished, or the connector has not started on one of the tables"
@@ -136,8 +140,10 @@ func (t *teardown) whyCountIncomplete(proof *evidence.Proof) string {
 		return "the log may lack rows of a table, and `outboxd recover` has not examined it"
 	case proof.MayHaveBypassedLog(): // the log after the checkpoint shows a change such as a table swap
 		return "rows may have reached a table without being logged; start the connector once, and it looks for them"
+	case len(state.Unpublished().Tables) > 0:
+		return unloggedReason(state.Unpublished().Tables)
 	case proof.HasUnexaminedGap(): // as after an operator set the position forward
-		return "a part of the log was passed over, and `outboxd recover` has not examined it"
+		return "the connector may not have read every row, and `outboxd recover` has not looked for the others"
 	}
 	return ""
 }

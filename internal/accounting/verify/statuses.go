@@ -56,12 +56,15 @@ type statuses struct {
 	mayRecover    bool  // as in compare.Report
 	mayBeReplaced bool  // the position cannot be used, and a replaced table would explain that
 	listedInLog   int64 // listed rows that are among the proof's pending events
+	anyUnread     bool  // a row is missing because the connector never read it
+	deletedTopics []string
 }
 
 // resumability says whether the connector can resume from its checkpoint.
 type resumability struct {
 	state  resumeState
-	reason string // for the report; "" with canResume
+	reason string       // for the report; "" with canResume
+	fault  *fault.Error // behind reason, or nil
 }
 
 type resumeState int
@@ -183,6 +186,11 @@ func (s *statuses) findBreaks(ctx context.Context, withRows []string) error {
 	maps.DeleteFunc(ends, func(topic string, _ []int64) bool { return !s.allRows && !hasRows(topic) })
 	isWrongPlace := s.audit.OtherSettings(s.proof).OtherPlace // it may name a topic that was deleted on purpose
 	short, err := s.conn.Kafka.ShortTopics(ctx, ends, func(topic string) bool { return hasRows(topic) && !isWrongPlace })
+	for _, topic := range short {
+		if topic.Deleted {
+			s.deletedTopics = append(s.deletedTopics, topic.Topic)
+		}
+	}
 	if len(short) > 0 {
 		s.proof.NoteShort(s.loadLosses(ctx), short)
 	}
@@ -210,10 +218,10 @@ func (s *statuses) proveWithLog(ctx context.Context) (*evidence.Proof, error) {
 // resumabilityOf interprets a successful proveWithLog. The connector may be stuck although its log could be read.
 func resumabilityOf(proof *evidence.Proof) resumability {
 	if proof.Interruption != nil { // the log may lack rows of some tenants
-		return resumability{logLost, proof.Interruption.Error()}
+		return resumability{logLost, proof.Interruption.Error(), fault.As(proof.Interruption)}
 	}
 	if stop := proof.Checkpoint.Refused; stoppedAtLogEntry(stop) || stop.HasReusedID() {
-		return resumability{cannotResume, "publishing stopped at " + stop.ID + ": " + stop.Reason}
+		return resumability{cannotResume, "publishing stopped at " + stop.ID + ": " + stop.Reason, nil}
 	}
 	return resumability{state: canResume}
 }
@@ -222,13 +230,13 @@ func resumabilityOf(proof *evidence.Proof) resumability {
 func (s *statuses) resumabilityAfter(err error) resumability {
 	switch {
 	case isLostLog(err):
-		return resumability{logLost, err.Error()}
+		return resumability{logLost, err.Error(), fault.As(err)}
 	case fault.ExitCode(err) == fault.ExitPosition:
-		return resumability{cannotResume, err.Error()}
+		return resumability{cannotResume, err.Error(), fault.As(err)}
 	case errors.Is(err, checkpoint.ErrNone):
-		return resumability{resumeUnknown, "there is no checkpoint in " + s.cfg.Checkpoint.String()}
+		return resumability{resumeUnknown, "there is no checkpoint in " + s.cfg.Checkpoint.String(), nil}
 	}
-	return resumability{resumeUnknown, "the checkpoint could not be validated: " + err.Error()}
+	return resumability{resumeUnknown, "the checkpoint could not be validated: " + err.Error(), nil}
 }
 
 // stoppedAtLogEntry reports whether publishing stopped at an entry of the log that the source cannot turn into rows,
@@ -250,7 +258,9 @@ func (s *statuses) Found(row evidence.Row) {
 // Absent implements compare.Statuses.
 func (s *statuses) Absent(row evidence.Row, record evidence.Record) evidence.Verdict {
 	s.countInLog(row)
-	return s.audit.VerdictFor(s.proof, row, record)
+	verdict := s.audit.VerdictFor(s.proof, row, record)
+	s.anyUnread = s.anyUnread || (verdict.Status == evidence.Missing && verdict.Reason == evidence.ReasonNeverRead)
+	return verdict
 }
 
 // needsRecord is collect.Search.NeedsRecord. The search may end for a row that is pending or has expired. Its creation time
@@ -295,6 +305,9 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 		r.WhyLogNotRead = s.resumability.reason
 	case cannotResume, logLost:
 		r.PositionError = s.resumability.reason
+		if f := s.resumability.fault; f != nil {
+			r.PositionProblem = f.Found + " (" + f.Code + ")"
+		}
 	}
 	r.NeedsRecovery = s.needsRecovery()
 	if s.losses != nil || (s.allRows && s.resumability.state == canResume) { // no verdict needs the note in the second case
@@ -305,7 +318,8 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 			return err
 		}
 	}
-	r.MayRecover = s.mayRecover
+	r.MayRecover, r.DeletedTopics = s.mayRecover, s.deletedTopics
+	r.Unlogged = len(s.unloggedTables()) > 0 || (s.anyUnread && s.resumability.state == canResume && !s.proof.HasUnexaminedGap())
 	r.MayBeCopy = r.Counts[compare.Missing] > 0 && s.mayHaveCopy()
 	mismatch := s.audit.OtherSettings(s.proof)
 	r.OtherSettings = mismatch.Found
@@ -321,6 +335,7 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 	// An application may delete a row as soon as it has inserted it. The event is then only in the log.
 	if unlisted := s.proof.PendingEvents - s.listedInLog; unlisted > 0 {
 		r.Counts[compare.Pending] += unlisted
+		r.RowlessPending = unlisted
 	}
 	return s.reportUndecidedTables(r, since, example)
 }
@@ -344,6 +359,7 @@ func (s *statuses) uncapturedTables() []string {
 // addUndecided adds a finding that stands for any number of events.
 func addUndecided(r *compare.Report, example func(compare.Finding) error, subject, detail string) error {
 	r.Counts[compare.Undecided]++
+	r.RowlessUndecided++
 	if example == nil {
 		return nil
 	}
@@ -386,8 +402,13 @@ func (s *statuses) reportUndecidedTables(r *compare.Report, since time.Time, exa
 
 // mayHaveCopy reports whether a table shows one of the signs of having been replaced.
 func (s *statuses) mayHaveCopy() bool {
+	return s.mayBeReplaced || s.proof.Interruption != nil || s.proof.AwaitsCensus() || len(s.unloggedTables()) > 0
+}
+
+// unloggedTables returns the tables in which the connector has found rows that never reached the log.
+func (s *statuses) unloggedTables() []string {
 	state, _ := evidence.Load(s.proof.Checkpoint) // as in checkpointOnlyProof
-	return s.mayBeReplaced || s.proof.Interruption != nil || s.proof.AwaitsCensus() || len(state.Unpublished().Tables) > 0
+	return state.Unpublished().Tables
 }
 
 // needsRecovery reports whether some rows may never be published without `outboxd recover`: either the log after the

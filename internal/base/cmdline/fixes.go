@@ -36,7 +36,7 @@ const leaveOutFlag = " --accept-gap 'rows of a copied table'"
 func LeaveOutCopyFix() fault.Advice {
 	const daysAhead = 3
 	since := time.Now().UTC().AddDate(0, 0, daysAhead).Format(time.DateOnly)
-	return fault.Run("The table may have been replaced by a copy whose rows must not be published, as in a refresh of staging. Leaving them out also gives up any other event that neither Kafka nor the log has, and without a creation time you must delete them first. Only in that case, run this recovery:",
+	return fault.Run("The table may have been replaced by a copy whose rows must not be published, as in a refresh of staging. Leaving them out also leaves out any other event that neither Kafka nor the log has, and without a creation time you must delete them first. Only in that case, run this recovery:",
 		"outboxd recover --since "+since+leaveOutFlag)
 }
 

@@ -46,7 +46,7 @@ func TestTableThatBecomesAHypertableStopsIt(t *testing.T) {
 	harness.Eventually(t, "it names the cause", func() bool { return strings.Contains(p.Log(), "TimescaleDB hypertable") })
 	p.WaitCode(t, "/readyz", http.StatusServiceUnavailable)
 	p.Stop(t)
-	f.RequireVerdict(1, "Undecided: ", "verify", "--wait=1s")
+	f.RequireVerdict(1, "Not verified: ", "verify", "--wait=1s")
 	f.Run(2, "purge", "--older-than", "1d", "--yes")
 
 	runPrintedTransaction(f, f.Run(2, "check"))

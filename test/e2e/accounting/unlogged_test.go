@@ -75,6 +75,7 @@ func TestUnloggedRowRaisesTheAlarm(t *testing.T) {
 		f.Exec(insertNow(f, "outbox", "a", 1)) // publishing goes on, so this overtakes it
 		f.Tail.WaitEvents(t, 11)
 		e2e.RequireText(t, f.Run(2, "check"), "without passing through the log", true)
+		f.RequireVerdict(1, "Not verified: some rows never reached the log, and 1 event is missing from Kafka.", "verify")
 		expect.Equal(t, "purge reports the row", f.Purge().Unlogged, true)
 		requireOneCommandEndsTheAlarm(f, p, 12)
 		expect.Equal(t, "purge reports the row after the recovery", f.Purge().Unlogged, false)

@@ -40,7 +40,7 @@ func TestRowsInAChildTableMakeItUnready(t *testing.T) {
 	p.Stop(t)
 
 	f.Exec(f.PurgeInsert("child", "b", 3, e2e.PurgeOld, 0))
-	f.RequireVerdict(1, "Undecided: rows in a child table", "verify", "--wait") // before the connector has seen them
+	f.RequireVerdict(1, "Not verified: rows in a child table", "verify", "--wait") // before the connector has seen them
 	p = f.Start()
 	f.WaitUnpublished(p, "public.child", "outboxd check")
 	f.CommitOld("a", 1)

@@ -100,7 +100,7 @@ func TestVerifyFindsEveryDiscrepancy(t *testing.T) {
 				if strings.Contains(text, "seq") {
 					t.Errorf("the text output shows a payload: %s", text)
 				}
-				return strings.Contains(text, "missing      1")
+				return strings.Contains(text, "1 event is missing from Kafka")
 			})
 			f.Verify(0, "--from-id", id(last), "--to-id", id(last), "--allow-repeats")
 

@@ -80,7 +80,7 @@ func TestCheckpointCopyMovesBetweenStores(t *testing.T) {
 			return
 		}
 		next := stores[i+1]
-		if out := f.Run(2, "checkpoint", "copy", "--to", next); strings.Contains(out, "copied") {
+		if out := f.Run(2, "checkpoint", "copy", "--to", next); strings.Contains(out, "Copied") {
 			t.Errorf("copy succeeded while an instance was running: %s", out)
 		}
 		p.Stop(t)

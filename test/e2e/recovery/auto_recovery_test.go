@@ -232,7 +232,7 @@ func TestAutoRecoveryStopsIfLossesRecur(t *testing.T) {
 		requireRecoveryStops(f, "6 times in a row")
 		held := f.Start("OUTBOXD_ON_STOP=hold")
 		f.WaitState(held, "held")
-		e2e.RequireExit(t, startWaitingVerify(f), 1, "verify_differs", "5 missing", "outboxd recover")
+		e2e.RequireExit(t, startWaitingVerify(f), 1, "verify_differs", "5 events are missing", "outboxd recover")
 		held.Kill()
 		f.RecoverJSON(0, map[string]int{"fromTable": 5})
 		lose()

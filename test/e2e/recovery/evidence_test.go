@@ -26,7 +26,7 @@ func TestVerifyCountsEventsWhoseRowsAreDeleted(t *testing.T) {
 			}
 			f.PurgeCommit(tx)
 		}
-		f.RequireVerdict(1, "Undecided: the table has no rows to compare, and the log has 5 events", "verify", "--wait=0s")
+		f.RequireVerdict(1, "Not verified: the table has no rows to compare, and the log has 5 events", "verify", "--wait=0s")
 		p := f.StartActive()
 		f.RequireVerdict(0, "Verified: ", "verify", "--wait")
 		p.Stop(t)

@@ -358,7 +358,7 @@ func TestRecoverNeedsPermissionToReorder(t *testing.T) {
 		f.Tail.WaitEvents(t, 11)
 		p.Stop(t)
 
-		e2e.RequireExit(t, f.RunProcess(2, "teardown", "--yes"), 2, "decision_needed", "passed over")
+		e2e.RequireExit(t, f.RunProcess(2, "teardown", "--yes"), 2, "decision_needed", "may not have read every row")
 		f.RequireRecoverRefuses(2, "decision_needed", "--allow-reorder", "1 missing")
 		f.RecoverJSON(0, map[string]int{"fromTable": 2}, "--allow-reorder")
 		f.Tail.WaitEvents(t, 13)

@@ -88,6 +88,7 @@ func TestDeletedTopicIsNamedAtOnce(t *testing.T) {
 		f.CommitEvent("old", 1)
 		p.WaitLog(t, "topic was deleted", 0)
 		requireDeletionNamed(f, p)
+		f.RequireVerdict(1, `Not verified: topic "`+f.Topics[0]+`" was deleted, and 1 event is missing from Kafka.`, "verify")
 		f.Paste(f.StatusCommands()...)
 		f.Verify(0, "--wait")
 		f.RequireRecords(2)

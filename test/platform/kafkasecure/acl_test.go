@@ -137,7 +137,7 @@ func TestVerifyOnlyReads(t *testing.T) {
 	o.DB.(*harness.Postgres).Exec(t, "GRANT SELECT ON outbox TO norights")
 	o.Env["OUTBOXD_SOURCE_URL"] = o.DB.URL("norights")
 	o.Env = with(o.Env, "SASL_USERNAME="+reader, "SASL_PASSWORD="+reader+"-pw")
-	if out := command(t, o, 0, "verify"); !strings.Contains(out, "\ndelivered    200\n") {
+	if out := command(t, o, 0, "verify"); !strings.Contains(out, " 200 are delivered") {
 		t.Errorf("verify prints\n%s", out)
 	}
 }

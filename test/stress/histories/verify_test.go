@@ -123,7 +123,7 @@ func (c *connector) judgeRefusal(refusal result) {
 	c.violate(verifyRefuses, "everything is delivered or excluded, but: %s", refusal.found)
 }
 
-var onlyOutOfOrder = regexp.MustCompile(`^differences: \d+ out of order$`)
+var onlyOutOfOrder = regexp.MustCompile(`^\d+ records? (is|are) out of order$`)
 
 // takenForOneTransaction returns an event that explains why verify has found nothing but a wrong order, or nil. It follows
 // one with a higher id whose record has the same timestamp, and an update may have given both rows one transaction id.
