@@ -1,7 +1,6 @@
 package rejection
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -26,9 +25,7 @@ func TestAdviceForParkedEventsFollowsTheirDeletedTopic(t *testing.T) {
 	p = f.StartActive()
 	f.CommitEvent("new", 1)
 	f.WaitMetric(p, "outboxd_parked_events", 1)
-	advised := func() string {
-		return strings.Join(slices.DeleteFunc(f.StatusCommands(), func(c string) bool { return c == "outboxd parked list" }), "; ")
-	}
+	advised := func() string { return strings.Join(f.StatusCommands(), "; ") }
 	requireDeletionNamed(f, p)
 	expect.Equal(t, "commands without the topic", advised(), "outboxd recover; outboxd parked release --all")
 	p.Stop(t)
@@ -79,7 +76,7 @@ func TestDeletedTopicIsNamedAtOnce(t *testing.T) {
 	e2e.EachAlternatingMode(t, 0, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, f *e2e.Fixture) {
 		f.Topics, f.Types = f.Topics[:1], f.Types[:1]
 		f.WithTopics().EnableCommands()
-		f.Set("OUTBOXD_DRAIN_TIMEOUT=1s") // the recovery waits that long for the event in flight
+		f.Set("OUTBOXD_REJECT_AFTER=1h", "OUTBOXD_DRAIN_TIMEOUT=1s") // the recovery waits for the event in flight
 		p := f.StartActive()
 		f.CommitEvent("old", 1)
 		f.Verify(0, "--wait")
@@ -90,7 +87,9 @@ func TestDeletedTopicIsNamedAtOnce(t *testing.T) {
 		requireDeletionNamed(f, p)
 		f.RequireVerdict(1, `Not verified: topic "`+f.Topics[0]+`" was deleted, and 1 event is missing from Kafka.`, "verify")
 		f.Paste(f.StatusCommands()...)
+		harness.Eventually(t, "both events are in the topic", func() bool { // exactly-once may have parked the second
+			return len(harness.RecordsAt(t, f.Level, f.Topics...)) == 2
+		})
 		f.Verify(0, "--wait")
-		f.RequireRecords(2)
 	})
 }
