@@ -47,6 +47,10 @@ type TableReader interface {
 	// no longer have. It returns "" if there are none. The tables must have been listed.
 	SnapshotLoss(ctx context.Context, at source.Position) (string, error)
 
+	// WaitingCommits identifies the transactions that may be waiting for a synchronous replica. The log has their rows,
+	// but no query sees them yet.
+	WaitingCommits(ctx context.Context) ([]string, error)
+
 	// Definition returns a table's current columns, as a stream would describe them.
 	Definition(ctx context.Context, name source.TableName) (*source.Table, error)
 	// IDCounters returns the counter of each column. It needs no privilege beyond reading the columns.

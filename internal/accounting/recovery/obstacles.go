@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source/tenant"
@@ -29,6 +31,8 @@ type Obstacle struct {
 	Certain bool
 	// Passing means that the obstacle goes away by itself: it is the normal state of a new or upgraded connector.
 	Passing bool
+	// Unexamined means that a forecast could not look for some obstacle just now, which is no reason for a warning.
+	Unexamined bool
 	// RowsGone means that it shows only that rows are gone, which a restore explains as well as a deletion does.
 	RowsGone bool
 }
@@ -52,7 +56,8 @@ var (
 	deletionFix = fault.Join(
 		fault.Do("Delete rows only by their age, and keep them for longer than an outage can last, as OUTBOXD_PURGE_AFTER does."),
 		fault.Do("Such a job is recognized once a delivered row has stayed for 10 minutes."),
-		fault.Do("Otherwise use OUTBOXD_ON_LOST_POSITION=stop."))
+		fault.Do("For an erasure request, use `outboxd purge --aggregate ID`. Unlike your own DELETE, that does not stop a recovery."),
+		fault.Do("If the application must delete recent rows, use OUTBOXD_ON_LOST_POSITION=stop."))
 	verifyFix = fault.Run("Run this command, and follow its advice:", "outboxd verify")
 )
 
@@ -165,33 +170,56 @@ func (r *review) tableOnlyLosses() (found obstacles) {
 	}
 	if len(g.vanished) > 0 {
 		found.add(fault.Do("Let the connector run until it has noticed that."),
-			"dropped or renamed since the checkpoint: %s; the events that a dropped table received in the gap are gone",
+			"these tables were dropped or renamed since the checkpoint: %s; the unpublished events of a dropped table are gone",
 			tenant.Some(g.vanished))
 	}
 	if r.cfg.Postgres.MessagePrefix != "" {
-		found.add(noFix, "logical messages are not stored in a table, so those of the gap are gone")
+		found.add(noFix, "logical messages are not stored in a table, so those that outboxd had not read yet are gone")
 	}
 	return found
 }
 
-// findDeletions returns the deletionObstacles that the rows of dropped events do not explain. Only the letters name such
-// an event if its id is not an integer, and they are read only if that may remove an obstacle.
+// findDeletions returns the deletionObstacles that neither the rows of dropped events nor a waiting commit explain. Only
+// the letters name such an event if its id is not an integer, and they are read only if that may remove an obstacle.
 func (r *review) findDeletions(ctx context.Context, app evidence.Application) (losses, error) {
 	g := r.gap
 	found := deletionObstacles(g.audit, app, &g.Gap)
-	if len(found.obstacles) == 0 || !g.audit.AnySkipped() {
+	if len(found.obstacles) > 0 && g.audit.AnySkipped() {
+		if err := r.Letters.EventsUntil(ctx, g.intent.SavedAt, g.audit.NameSkipped); err != nil {
+			return found, command.BrokersError(err)
+		}
+		found = deletionObstacles(g.audit, app, &g.Gap)
+	}
+	if !slices.ContainsFunc(found.obstacles, func(o Obstacle) bool { return !o.Passing }) || !r.commitIsWaiting(ctx) {
 		return found, nil
 	}
-	if err := r.Letters.EventsUntil(ctx, g.intent.SavedAt, g.audit.NameSkipped); err != nil {
-		return found, command.BrokersError(err)
+
+	waiting := Obstacle{
+		Found:  "a commit seems to be waiting for a synchronous replica, and until queries see its rows, outboxd cannot tell whether any were deleted",
+		Advice: fault.Do("Run the command again once that commit has finished."), Passing: true, Unexamined: true,
 	}
-	return deletionObstacles(g.audit, app, &g.Gap), nil
+	if r.mode.rehearsal { // a recovery still shows the signs, because the operator may accept them
+		found.obstacles = nil
+	}
+	found.obstacles = slices.Insert(found.obstacles, 0, waiting)
+	return found, nil
+}
+
+// commitIsWaiting reports whether a commit waits for a replica for much longer than a healthy one takes.
+func (r *review) commitIsWaiting(ctx context.Context) bool {
+	const longWait = 250 * time.Millisecond
+	first, _ := r.DB.WaitingCommits(ctx) // after an error, the signs stand
+	if len(first) == 0 || retry.Sleep(ctx, longWait) != nil {
+		return false
+	}
+	later, _ := r.DB.WaitingCommits(ctx)
+	return slices.ContainsFunc(later, func(commit string) bool { return slices.Contains(first, commit) })
 }
 
 // deletionObstacles reports the signs that the application deletes outbox rows, each kind of sign once. Only such signs
 // are available, because a row that was deleted before anything read it leaves no trace.
 func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared *compare.Gap) losses {
-	const consequence = "so events of a gap may be gone too"
+	const consequence = "so it may also delete those whose events are not published yet"
 	deletions, byAge := audit.Deletions(app, compared.Orphans)
 	found := losses{cleanedByAge: byAge}
 	if len(deletions) == 0 {
@@ -210,14 +238,14 @@ func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared
 			extra := compared.Extra
 			o.Found = fmt.Sprintf("records in Kafka have no row (%d), such as %.64q in topic %q, so the application deletes its rows or the database lost them", extra.Count, extra.ID, extra.Topic)
 		case evidence.NewestRowGone:
-			o.Found = fmt.Sprintf("the newest row of %s that the connector has read is gone, and outboxd did not purge it: the application deletes its rows, %s", deletion.Table, consequence)
+			o.Found = fmt.Sprintf("the newest row of %s that outboxd has read is gone, and outboxd did not purge it: the application deletes its rows, %s", deletion.Table, consequence)
 			o.Certain = deletion.Recent
 			found.rowsKnownGone = true
 		case evidence.YoungRowsGone:
 			o.Found = fmt.Sprintf("rows of %s that were too young for OUTBOXD_PURGE_AFTER are gone: the application deletes its rows, %s", deletion.Table, consequence)
 			o.Certain = true
 		case evidence.NoRowsToExamine:
-			o.Found = "an outbox table is empty, or has only rows from before the first start: if the application deletes its rows, their events in a gap are gone"
+			o.Found = "an outbox table is empty, or has only rows from before the first start: if the application deletes its rows, the events that outboxd has not read by then are gone"
 			o.Advice = fault.Do("Wait for its next event. Remove an unused table from OUTBOXD_TABLES.")
 			o.Passing = true
 		}
@@ -255,7 +283,7 @@ func (r *review) unattendedObstacles() (found obstacles) {
 			rows.ID, rows.Topic)
 	}
 	if rows := g.selector.Earlier; rows.Count > 0 {
-		found.add(verifyFix, "%d rows from before the checkpoint are not in Kafka, such as %.64q in topic %q: their topic was deleted or has lost records, or they were passed over", rows.Count, rows.ID, rows.Topic)
+		found.add(verifyFix, "%d rows from before the checkpoint are not in Kafka, such as %.64q in topic %q: their topic was deleted or has lost records, or outboxd did not read that part of the log", rows.Count, rows.ID, rows.Topic)
 	}
 	return found
 }

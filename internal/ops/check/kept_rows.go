@@ -36,7 +36,7 @@ func checkMove(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint
 		evidence.ParkedBeforeMove(saved.Parked),
 		// The order survives a rollback, or a mirror that lacks its end, only if the missing events precede any new one.
 		fault.Run("If this rolls back a wrong deploy or fails over to a mirror, stop every instance first. Then run this command with these settings, and follow its advice before you start one:", "outboxd verify"),
-		fault.Do("After a deliberate move, purging keeps the earlier rows until you give them up, as this command then explains."))}
+		fault.Do("After a deliberate move, purging keeps the earlier rows until you allow it to delete them, as this command then explains."))}
 }
 
 // checkKeptRows reports the rows that purging keeps until an operator acts, in one result for all tables.

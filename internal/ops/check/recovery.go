@@ -80,6 +80,9 @@ func checkRecovery(ctx context.Context, p *wiring.Parts, start newStart, earlier
 
 // obstacleResult describes an obstacle to an automatic recovery. Unless such recovery is enabled, it is only a caveat.
 func obstacleResult(c *config.Config, obstacle recovery.Obstacle) preflight.Result {
+	if obstacle.Unexamined {
+		return preflight.Caveat(recoveryCheck, obstacle.Found, obstacle.Advice)
+	}
 	status := preflight.StatusWarn
 	found := recoverySetting + " may not work: " + obstacle.Found
 	if obstacle.Certain {
