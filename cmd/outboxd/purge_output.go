@@ -180,6 +180,8 @@ func (r *purgeReport) meaning() (sentences []string) {
 	case r.deleted == 0 && r.kept.Total() == 0:
 	case r.IncludeLeftOut || !r.Boundary.IsZero() || len(r.GiveUp) > 0:
 		sentences = append(sentences, "Purging deletes only delivered rows, and those that your flags allow.")
+	case r.deleted > 0 && !r.DryRun:
+		sentences = append(sentences, "Every purged row had been delivered, so the purge has lost no event.")
 	default:
 		sentences = append(sentences, "Purging deletes only delivered rows, so it puts no event at risk.")
 	}
@@ -196,10 +198,11 @@ func (r *purgeReport) steps() (steps fault.Advice) {
 			}
 		}
 	}
+	var fixes fault.Advice
 	var offers []evidence.Offer
 	var waivers, undated []string
 	for _, t := range r.results {
-		add(t.Fix())
+		fixes = fault.Join(fixes, t.Fix())
 		for _, offer := range t.Offers { // it may have rows of several tables
 			if !slices.ContainsFunc(offers, func(o evidence.Offer) bool { return o.Name == offer.Name }) {
 				offers = append(offers, offer)
@@ -212,6 +215,10 @@ func (r *purgeReport) steps() (steps fault.Advice) {
 			undated = append(undated, t.UndatedCommand)
 		}
 	}
+	if r.kept[purge.Reason(evidence.ReasonGap)] == 0 { // or else its recovery comes first, which publishes these too
+		add(evidence.Advise(evidence.MissingOffers(offers), r.repeatedFlags()))
+	}
+	add(fixes)
 	add(evidence.Advise(offers, r.repeatedFlags()))
 	if len(waivers) > 0 {
 		add(fault.Run(purge.WaiverText, waivers...))

@@ -66,6 +66,8 @@
 // publishes them or an operator "gives them up". An [Offer] is the name under which that is done. The note has that
 // consent too.
 //
+// It also has each [Erasure]: the ids of the rows that an operator has had outboxd delete, whatever their age.
+//
 // # Verdicts
 //
 // The engine keeps its state in a [Recorder]. The commands get verdicts from three types, each of which adds evidence

@@ -156,7 +156,7 @@ func describeRecords(ctx context.Context, p *wiring.Parts, selected map[string][
 	}
 	for _, name := range slices.Sorted(maps.Keys(newest)) {
 		if topic, err := kafka.Inspect(ctx, p.SinkConfig(), name); err != nil || topic.Partitions > 0 {
-			sentences = append(sentences, fmt.Sprintf("Topic %q keeps the events that were published %s.", name, keptUntil(topic, newest[name])))
+			sentences = append(sentences, fmt.Sprintf("Topic %q keeps its records of them %s.", name, keptUntil(topic, newest[name])))
 		}
 	}
 	return sentences
@@ -168,7 +168,7 @@ func keptUntil(t kafka.Topic, at time.Time) string {
 	case t.MaxBytes == 0: // every topic has that setting
 		return "for as long as its retention says, which outboxd could not read"
 	case t.Retention > 0 && expiry.After(time.Now()):
-		return "until about " + expiry.UTC().Format("2006-01-02 15:04 UTC") + ", and then until Kafka deletes their log segment"
+		return "until about " + expiry.UTC().Format("2006-01-02 15:04 UTC") + ", or longer if their log segment has newer ones"
 	case t.Retention > 0:
 		return "until Kafka deletes their log segment, which it may have done already"
 	case t.Compacted:

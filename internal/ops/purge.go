@@ -314,7 +314,7 @@ func describePurgeOptions(o PurgeOptions) string {
 		text = "no rows"
 	}
 	if o.Erases() {
-		text += " that --aggregate or --where selects"
+		text = strings.TrimSuffix(text, " older than 0s") + " that --aggregate or --where selects"
 	}
 	if len(o.GiveUp) > 0 {
 		text += ", giving up " + strings.Join(o.GiveUp, " and ")

@@ -20,6 +20,9 @@ const (
 	// leadingOffsets is how many of a partition's first offsets show how far back retention reaches. Package compare goes
 	// by the first 100 records, and each may be followed by a transaction's marker. Later offsets say nothing about it.
 	leadingOffsets = 200
+	// sparseOffsets is how many offsets there must be for each wanted record, before a search by time is divided. Reading
+	// so many takes about as long as the requests for another part.
+	sparseOffsets = 2000
 )
 
 // wanted is an event whose record is searched for.
@@ -347,17 +350,44 @@ func (s *recordSearch) readAround(ctx context.Context, in scope, delay, before, 
 	if len(topics) == 0 {
 		return nil
 	}
-	byCreation := func(a, b *wanted) int { return a.created.Compare(b.created) }
-	oldest, newest := slices.MinFunc(s.pending, byCreation).created, slices.MaxFunc(s.pending, byCreation).created
-	from, err := collect.OffsetsAt(ctx, s.kafka, topics, oldest.Add(delay-before).Truncate(time.Second)) // as MariaDB's commit times are
+	var times []time.Time
+	for _, w := range s.pending {
+		times = append(times, w.created.Add(delay))
+	}
+	slices.SortFunc(times, time.Time.Compare)
+	return s.readTimes(ctx, in, topics, times, before, after)
+}
+
+// readTimes is readAround for some sorted times. If they are far apart, as the rows of one aggregate are, it divides them
+// at the longest pause instead of reading all that lies between.
+func (s *recordSearch) readTimes(ctx context.Context, in scope, topics []string, times []time.Time, before, after time.Duration) error {
+	from, err := collect.OffsetsAt(ctx, s.kafka, topics, times[0].Add(-before).Truncate(time.Second)) // as MariaDB's commit times are
 	if err != nil {
 		return err
 	}
-	to, err := collect.OffsetsAt(ctx, s.kafka, topics, newest.Add(delay+after))
+	to, err := collect.OffsetsAt(ctx, s.kafka, topics, times[len(times)-1].Add(after))
 	if err != nil {
 		return err
 	}
-	return s.read(ctx, in, func(p *partitionSearch) span { return span{from[p.PartitionID()], to[p.PartitionID()]} })
+	within := func(p *partitionSearch) span { return span{from[p.PartitionID()], to[p.PartitionID()]} }
+
+	var offsets int64
+	for _, p := range s.countWanted(in) {
+		offsets += within(p).to - within(p).from
+	}
+	split, longest := 0, before+after+time.Second
+	for i := 1; i < len(times); i++ {
+		if pause := times[i].Sub(times[i-1]); pause > longest {
+			split, longest = i, pause
+		}
+	}
+	if split == 0 || offsets < sparseOffsets*int64(len(times)) {
+		return s.read(ctx, in, within)
+	}
+	if err := s.readTimes(ctx, in, topics, times[:split], before, after); err != nil {
+		return err
+	}
+	return s.readTimes(ctx, in, topics, times[split:], before, after)
 }
 
 // fetch searches a span of some partitions, and the records that arrive with it.

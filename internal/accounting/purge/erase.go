@@ -163,7 +163,7 @@ func idsOf(rows []database.Candidate) map[string]bool {
 
 // erase deletes the delivered ones among the listed rows, and counts the others in the results.
 func (e *erasure) erase(ctx context.Context, listed []evidence.Candidates) error {
-	proof, err := e.prove(ctx, e.connector.prove, listed...)
+	proof, err := e.proveSelected(ctx, listed)
 	if err != nil {
 		return err
 	}
@@ -195,6 +195,30 @@ func (e *erasure) erase(ctx context.Context, listed []evidence.Candidates) error
 		}
 	}
 	return nil
+}
+
+// proveSelected returns a proof for the listed rows.
+//
+// A proof may count the rows around its candidates, to find out whether one has bypassed the log. An aggregate's rows are
+// all over the table, so that would read all of it. It is needless while each of them has an equal record.
+func (e *erasure) proveSelected(ctx context.Context, listed []evidence.Candidates) (Proof, error) {
+	proof, err := e.prove(ctx, e.connector.prove)
+	if err != nil {
+		return nil, err
+	}
+	for i, t := range e.tables {
+		delivered := slices.DeleteFunc(slices.Clone(listed[i].Rows), func(row database.Candidate) bool {
+			return reasonToKeep(proof.VerdictFor(t.Table(), &row), &row) != ""
+		})
+		seen, err := e.keeper.look(ctx, proof, t.table, delivered, nil)
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(seen, func(s evidence.Sighting) bool { return s.Record != evidence.Present }) {
+			return e.prove(ctx, e.connector.prove, listed...)
+		}
+	}
+	return proof, nil
 }
 
 // record stores the ids of the rows that are about to be deleted from each table.

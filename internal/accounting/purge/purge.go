@@ -178,8 +178,8 @@ var keptFixes = map[Reason]fault.Advice{
 	Reason(evidence.ReasonParked):  fault.Run("This command says why the events are parked, and how to release or drop them:", "outboxd parked list"),
 	Reason(evidence.ReasonPending): fault.Run("A later purge deletes a pending row once it is published. This command shows whether the connector is publishing:", "outboxd status"),
 	Reason(evidence.ReasonAltered): fault.Join(
-		fault.Run("This command lists the altered rows, and prints the one that publishes them as they are now:", "outboxd verify"),
-		fault.Do("If the updates are intended, set OUTBOXD_ON_UPDATE=ignore.")),
+		fault.Run("This command lists the altered rows whose records Kafka still has:", "outboxd verify"),
+		fault.Do("`outboxd replay --id ID` publishes one as it is now. If the updates are intended, set OUTBOXD_ON_UPDATE=ignore.")),
 	Unverified: fault.Join(checkUnknown,
 		fault.Do("If you know that every row from some time or id on was published, add --since TIME or --from-id ID to `outboxd purge`. If intended updates are the cause, set OUTBOXD_ON_UPDATE=ignore.")),
 	Reason(evidence.ReasonLeftOut): fault.Do("If something else has published the rows from before the first start, such as a poller, add --include-left-out to delete them."),

@@ -53,7 +53,7 @@ func TestErasureBesideAPair(t *testing.T) {
 		f := e2e.NewRecoveringFixture(t, v).WithWorkers()
 		f.WithDeadLetter()
 		f.WithLimitedTopics()
-		pair := f.StartPair()
+		pair := []*harness.Process{f.StartActive(), f.Start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))}
 		for range 44 {
 			f.CommitEvent(customer, 0)
 			f.CommitEvent("CUSTOMER-4711", 0)
@@ -65,7 +65,7 @@ func TestErasureBesideAPair(t *testing.T) {
 		expect.Contains(t, "the question", f.AnswerInTerminal("no", "purge", "--aggregate", customer), `45 rows for topic "`+f.Topics[0])
 		expect.Contains(t, "an erasure of old rows", f.Run(0, "purge", "--aggregate", customer, "--older-than", "1d", "--yes"), "no row is old enough")
 		expect.Contains(t, "a dry run", f.Run(1, "purge", "--aggregate", customer, "--dry-run"), "would purge 44 of the 45")
-		expect.Equal(t, "rows before the erasure", f.RowsByAggregate("outbox")[customer], 45)
+		expect.Equal(t, "rows before the erasure", f.MarkingCount("lower(aggregate_id) = '"+customer+"'"), 89)
 
 		p := f.RunProcess(1, "purge", "--aggregate", customer, "--yes")
 		for _, text := range []string{"Purged 44 of the 45 matching rows.", "1 parked", "until about 20", "has a copy of 1 of them", "outboxd parked list"} {
@@ -79,11 +79,11 @@ func TestErasureBesideAPair(t *testing.T) {
 		expect.Contains(t, "a repeated erasure", f.Run(0, "purge", "--aggregate", customer, "--yes"), "no row matches")
 		f.StopLoad(traffic)
 
-		expect.Equal(t, "rows whose key differs only in case", f.MarkingCount("aggregate_id = 'CUSTOMER-4711'"), 44)
+		expect.Equal(t, "rows whose key differs only in case", f.MarkingCount("lower(aggregate_id) = '"+customer+"'"), 44)
 		expect.Contains(t, "what check says about a recovery", f.Reported("table.recovery"), "nothing was found that would stop")
 		f.Verify(0, "--wait=30s")
 		for _, p := range pair {
-			expect.Equal(t, "ready", e2e.IsReady(p, "/readyz"), true)
+			p.WaitReady(t)
 			expect.Lacks(t, "an instance's log", p.Log(), "not purged")
 		}
 	})

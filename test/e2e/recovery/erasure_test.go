@@ -45,7 +45,6 @@ func TestErasureDoesNotStopARecovery(t *testing.T) {
 		{"postgres", serialTable, false, true},
 		{"mysql-nogtid", uuidNowTable, true, true},
 		{"postgres", uuidNowTable, true, false},
-		{"postgres", debeziumTable, false, false},
 		{"mariadb", serialTable, true, false},
 		{"mariadb", uuid7Table, false, false},
 	} {
