@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -156,7 +157,9 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 		return cmp.Or(err, printErr)
 	}
 	failure := cmp.Or(purge.MissingError(results), purge.UnloggedError(results), purge.RemainingError(results))
-	if failure != nil && p.console && p.stdoutTerminal && !p.json { // the report has said so
+	if f := fault.As(failure); f != nil && p.console && !p.json { // the report has the details and the steps
+		brief := display.Message{Code: f.Code, Advice: fault.Advice{Found: f.Found}}
+		_, _ = io.WriteString(escaped(p.stderr), brief.Text("outboxd purge failed")) // the exit code says the same
 		return shownFault{failure}
 	}
 	return failure
