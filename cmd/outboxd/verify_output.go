@@ -163,7 +163,7 @@ func notesText(r compare.Report, o verifyOptions) string {
 		count(r.Counts[compare.Expired]-r.Elsewhere, "delivered event", "Retention has removed %s from Kafka.")
 		count(r.Counts[compare.Compacted], "delivered event", "Compaction has removed %s from Kafka.")
 		count(r.Earlier-r.Elsewhere, "event", "That includes %s delivered with earlier settings.")
-		if hasOnlyLeftCluster(r) {
+		if hasOnlyLeftCluster(r) && !needsRecovery(r) {
 			count(r.Elsewhere, "event", "%s went to the earlier Kafka cluster; only if consumers need them in this one too, run `outboxd replay --where true`.")
 		} else {
 			count(r.Elsewhere, "event", "Today's topics have no record of %s delivered with earlier settings, before a move.")
@@ -202,10 +202,12 @@ func hasOnlyLeftCluster(r compare.Report) bool {
 	return len(r.Offers) > 0 && !slices.ContainsFunc(r.Offers, func(o evidence.Offer) bool { return o.Missing || !o.OnlyCluster })
 }
 
+// needsRecovery reports whether the failure's fix is a recovery, from which no other advice should distract.
+func needsRecovery(r compare.Report) bool { return r.Counts[compare.Missing] > 0 || r.NeedsRecovery }
+
 // offersFix advises on the rows that purging keeps, although no compared row is missing.
 func offersFix(r compare.Report) (fix fault.Advice) {
-	needsRecovery := r.Counts[compare.Missing] > 0 || r.NeedsRecovery // which comes first, in the failure's fix
-	if needsRecovery || hasOnlyLeftCluster(r) {
+	if needsRecovery(r) || hasOnlyLeftCluster(r) {
 		return fix
 	}
 	missing := evidence.MissingOffers(r.Offers)
