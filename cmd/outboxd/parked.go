@@ -268,6 +268,9 @@ func (p *process) changeParked(ctx context.Context, action string, arguments con
 	if err := p.client().post(ctx, action, p.reason, arguments, &r); err != nil {
 		return cmp.Or(p.printParkedResults([]control.ParkedResult{}, outcome), err)
 	}
+	if arguments.Skip != "" {
+		outcome += fmt.Sprintf(", and event %q is excluded (skipped)", arguments.Skip)
+	}
 	return p.printParkedResults([]control.ParkedResult{r}, outcome)
 }
 

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/server/control"
-	"github.com/outboxd/outboxd/internal/wiring"
-	"github.com/outboxd/outboxd/source"
 )
 
 func newPauseCommand(p *process) *cobra.Command {
@@ -28,7 +28,7 @@ its log meanwhile. Needs OUTBOXD_HTTP_TOKEN.`,
 	return cmd
 }
 
-// changeState sends the action, pause or resume, to the running instance and prints the resulting state. question is
+// changeState sends the action, pause or resume, to the running instance and prints what was done. question is
 // the prompt for confirmation, with %s for the connector's name.
 func (p *process) changeState(ctx context.Context, action, question string) error {
 	connector := strconv.Quote(p.cfg.Name)
@@ -42,14 +42,22 @@ func (p *process) changeState(ctx context.Context, action, question string) erro
 	if err := p.client().post(ctx, action, p.reason, struct{}{}, &r); err != nil {
 		return err
 	}
-	text := fmt.Sprintf("%s is %s", r.Name, r.State)
-	if r.Position != "" {
-		text += ", saved at " + wiring.DescribePosition(source.Position(r.Position))
+	return p.printResult(r, p.changedStateText(action, r))
+}
+
+func (p *process) changedStateText(action string, r control.CommandResult) string {
+	done, next := []string{"Resumed " + r.Name + "."}, fault.Run("To see whether it is publishing again, run:", "outboxd status")
+	switch {
+	case action == "pause":
+		done = []string{r.Name + " is paused, and publishes nothing, even after a restart."}
+		next = fault.Run("To continue publishing, run:", "outboxd resume")
+	case r.State == "active":
+		done, next = []string{"Resumed " + r.Name + ", which is publishing again."}, fault.Advice{}
 	}
 	if r.Note != "" {
-		text += "\n" + r.Note
+		done = append(done, r.Note)
 	}
-	return p.printResult(r, text+"\n")
+	return display.Wrap(done...) + display.Format(p.addEnvFile(next).Fix)
 }
 
 func newResumeCommand(p *process) *cobra.Command {

@@ -32,9 +32,9 @@ func TestPauseResumeAndSkipReachTheInstance(t *testing.T) {
 	expect.Equal(t, "path requested without --yes", path, "")
 
 	for _, c := range []struct{ args, path, out string }{
-		{"pause --yes --reason x", "/actions/pause", "orders is paused, saved at 0/1A2B3C8\nWatch the disk.\n"},
+		{"pause --yes --reason x", "/actions/pause", "orders is paused, and publishes nothing, even after a restart.\nWatch the disk.\nTo continue publishing, run:\n  outboxd resume\n"},
 		{"pause --yes --json", "/actions/pause", `"position": "` + encodedPosition},
-		{"resume --yes", "/actions/resume", "orders is paused"},
+		{"resume --yes", "/actions/resume", "Resumed orders."},
 		{"skip --yes --id e7", "/actions/skip", `event "e7" is excluded (skipped); the running instance is paused`},
 		{"skip --yes --id e7 --json", "/actions/skip", `"state": "paused"`},
 	} {

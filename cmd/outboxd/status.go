@@ -62,6 +62,9 @@ func statusFigures(s *admin.Status, now time.Time) []string {
 	if lag := time.Duration(s.LagSeconds * float64(time.Second)).Round(time.Second); lag > 0 && !headlineHasLag {
 		figures = append(figures, fmt.Sprintf("It is %s behind the database.", lag))
 	}
+	if s.State == "held" {
+		figures = append(figures, "It retries by itself.")
+	}
 	if oldest := s.InFlight.Oldest; oldest != nil {
 		figures = append(figures, fmt.Sprintf("Of the events in flight, %s, since %s.", oldest, oldest.Since.UTC().Format(time.RFC3339)))
 	}

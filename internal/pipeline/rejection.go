@@ -340,12 +340,18 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 	if !h.stoppedBeforeAt(event) {
 		h.cfg.Hooks.Rejected(event.Reason)
 	}
-	fix := fault.Join(refusal.FullAdvice(), fault.Run("If you cannot fix the cause, skip the event, so that it is never published:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
+	fix := refusal.FullAdvice()
+	if !IsForDeletedTopic(fix) { // the next event would stop there too
+		fix = fault.Join(fix, fault.Run("If you cannot fix the cause, skip the event, so that it is never published:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
+	}
 	if event.ID == "" {
 		return fault.New(fault.CodeEventRefused, fault.ExitRefused, cause, fmt.Sprintf("row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table), fix)
 	}
 	return fault.New(fault.CodeEventRefused, fault.ExitRefused, Rejection{cause}, fmt.Sprintf("event %q in %s was rejected", cmdline.EventID(event.ID), event.Table), fix)
 }
+
+// IsForDeletedTopic reports whether advice includes cmdline.DeletedTopic.
+func IsForDeletedTopic(advice fault.Advice) bool { return advice.Risk == cmdline.DeletedTopic.Risk }
 
 // repairFix follows the step that skips a rejected event.
 func repairFix(refusal *sink.Refusal) fault.Advice {

@@ -130,7 +130,7 @@ func suggestedCommands(in Instance) []Command {
 	if len(commands) == 0 { // the fix is not a shell command; afterwards the operator need not wait for the retry
 		commands = append(commands, fallback("outboxd resume", "retries now, but changed variables need a restart"))
 	}
-	if in.StoppedAt != nil && !in.StoppedAt.HasReusedID() {
+	if in.StoppedAt != nil && !in.StoppedAt.HasReusedID() && in.deletedTopic() == nil {
 		commands = append(commands, Command{Run: cmdline.SkipCommand(in.StoppedAt.ID), Description: "skips the event"})
 	}
 	return commands

@@ -30,7 +30,6 @@ func TestHeldStatusSaysWhatHappenedTheRiskAndTheCommand(t *testing.T) {
 	const want = `Publishing stopped: slot "shop" is gone (position_lost).
 The application deletes its rows.
 Events that were not published by 04:31 may be lost.
-The next automatic retry is in 5s.
 To continue without them:
   outboxd recover --accept-gap 'slot  lost'
 Learn more: outboxd help position_lost

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/sink"
 )
 
 // summarizeFailure describes an instance whose last session ended with in.Err. A headline reads, for example,
@@ -21,7 +23,10 @@ func summarizeFailure(in Instance, now time.Time) summary {
 	switch in.State {
 	case pipeline.Held:
 		lead = "Publishing stopped"
-		next = fmt.Sprintf("The next automatic retry is in %s.", max(0, in.NextRetryAt.Sub(now)).Round(time.Second))
+		next = ""
+		if wait := in.NextRetryAt.Sub(now).Round(time.Second); wait > time.Minute { // as after a refused recovery
+			next = fmt.Sprintf("The next automatic retry is in %s.", wait)
+		}
 	case pipeline.Stopped:
 		lead = "Publishing stopped"
 		next = "There is no automatic retry."
@@ -40,7 +45,9 @@ func summarizeFailure(in Instance, now time.Time) summary {
 	m := display.OfStop(f)
 	cause := failureCause(in, f.Code, m.Found)
 	details := m.Details
-	switch {
+	switch deleted := in.deletedTopic(); {
+	case deleted != nil:
+		cause, details = deleted.Detail, nil
 	case in.OnlyRejected() && in.exceedsOwnLimit(): // the headline has both sizes, which is all that the cause says
 		details = nil
 	case cause != m.Found && !in.OnlyRejected(): // the fault says something that the headline does not
@@ -48,10 +55,18 @@ func summarizeFailure(in Instance, now time.Time) summary {
 	}
 	return summary{
 		headline:   fmt.Sprintf("%s: %s (%s).", lead, cause, f.Code),
-		details:    slices.Concat(details, []string{m.Risk, next}),
+		details:    slices.Concat(details, []string{m.Risk}, sentences(next)),
 		statesRisk: true,
 		todo:       m.Fix.Advice(),
 	}
+}
+
+// deletedTopic returns the rejection that has stopped publishing, if all that it says is that a topic was deleted.
+func (in Instance) deletedTopic() *sink.Refusal {
+	if r, ok := errors.AsType[*sink.Refusal](in.Err); ok && in.OnlyRejected() && pipeline.IsForDeletedTopic(r.Advice) {
+		return r
+	}
+	return nil
 }
 
 // exceedsOwnLimit reports whether the event in StoppedAt is larger than outboxd allows, as opposed to a broker.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -28,25 +27,28 @@ func summarizeParked(in Instance) summary {
 	}
 
 	e := FirstToFix(in.Parked)
-	cause := rejectionCause(&RejectedEvent{ID: e.Event, Table: e.Table, Reason: e.Reason}, 0)
-	s.headline = parked + ": " + cause + "."
-	found := "That was found at " + e.Since.UTC().Format(time.RFC3339)
-	if in.Missing != nil {
-		s.headline = "Some earlier events are missing from Kafka, and " + parked + "."
-		found = "Parking began at " + e.Since.UTC().Format(time.RFC3339) + ": " + cause
+	cause, detail := rejectionCause(&RejectedEvent{ID: e.Event, Table: e.Table, Reason: e.Reason}, 0), e.Detail
+	if e.Reason == sink.ReasonUnknownTopic { // it may exist by now
+		cause, detail = fmt.Sprintf("topic %q was not found", e.Topic), ""
 	}
-	if e.Detail != "" {
-		found += " (" + e.Detail + ")"
+	switch {
+	case pipeline.IsForDeletedTopic(in.ParkedFix) && e.Reason == sink.ReasonUnknownTopic:
+		s.headline = fmt.Sprintf("Topic %q was deleted, and %s.", e.Topic, parked)
+	case in.Missing != nil:
+		s.headline = "Some earlier events are missing from Kafka, and " + parked + "."
+		s.details = sentences("Parking began because " + cause)
+	default:
+		s.headline = parked + ": " + cause + "."
 	}
 
 	later := "Later events of its aggregate wait behind it, and other aggregates are published"
 	switch {
 	case e.Whole:
-		later = "Later events of its topic wait behind it, and other topics are published"
+		later = "Later events of that topic are parked too, and other topics are published"
 	case e.Key == nil:
 		later = "Later events do not wait for it, because it has no usable topic or key"
 	}
-	s.details = sentences(found, later)
+	s.details = append(s.details, sentences(detail, later)...)
 	if len(in.Parked) > 1 {
 		s.details = append(s.details, fmt.Sprintf("That is one of %d entries, which may have other causes.", len(in.Parked)))
 	}

@@ -8,8 +8,10 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source/database"
 )
 
@@ -67,14 +69,14 @@ func TestSummaryOfEachState(t *testing.T) {
 			texts{"Publishing the initial snapshot: 1000 of about 3000 rows read.", noneAtRisk + " Reading public.outbox; the log is read afterwards.", ""}},
 		"parked": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, ParkedEvents: 9,
 			Parked: []checkpoint.Parked{{Table: "outbox", Event: "7", Reason: "null_key", Since: ago(time.Hour)}}}, ParkedFix: fault.Do("Release it.")},
-			texts{"9 events are parked: event 7 in outbox has no key.", ParkedAreSafe + " That was found at 2026-11-30T11:00:00Z. Later events do not wait for it, because it has no usable topic or key.", "Release it."}},
+			texts{"9 events are parked: event 7 in outbox has no key.", ParkedAreSafe + " Later events do not wait for it, because it has no usable topic or key.", "Release it."}},
 		"parked for a deleted topic": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, ParkedEvents: 1},
 			ParkedFix: fault.Join(fault.Risk("Its events are gone."), fault.Do("Recover."))},
 			texts{"1 event is parked.", "Its events are gone.", "Recover."}},
 		"parked and missing": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, ParkedEvents: 9,
-			Parked: []checkpoint.Parked{{Table: "outbox", Event: "7", Reason: "unknown_topic", Whole: true, Since: ago(time.Hour)}}}, Missing: &missing},
+			Parked: []checkpoint.Parked{{Table: "outbox", Event: "7", Topic: "orders", Reason: "unknown_topic", Whole: true, Since: ago(time.Hour)}}}, Missing: &missing},
 			texts{"Some earlier events are missing from Kafka, and 9 events are parked.", missingRisk +
-				"Parking began at 2026-11-30T11:00:00Z: event 7 in outbox needs a topic that does not exist. Later events of its topic wait behind it, and other topics are published. Missing: some.",
+				"Parking began because topic \"orders\" was not found. Later events of that topic are parked too, and other topics are published. Missing: some.",
 				"Run `outboxd verify`."}},
 		"stopped replica": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now,
 			Standstill: &database.Standstill{Advice: fault.Join(fault.Advice{Found: "replication has stopped"}, fault.Do("Start it."))}}},
@@ -122,8 +124,8 @@ func TestSummaryOfEachState(t *testing.T) {
 			texts{"Publishing is interrupted: wrong password (access_denied).", delayed + " Retrying automatically.", "Correct the password."}},
 		"stopped": {Instance{Status: pipeline.Status{State: pipeline.Stopped, Err: errLost}},
 			texts{`Publishing stopped: slot "orders" is gone (position_lost).`, "Cause: 42704. " + atRisk + " There is no automatic retry.", "Create a new slot."}},
-		"held": {Instance{Status: pipeline.Status{State: pipeline.Held, Err: errLost, NextRetryAt: now.Add(42 * time.Second)}},
-			texts{`Publishing stopped: slot "orders" is gone (position_lost).`, "Cause: 42704. " + atRisk + " The next automatic retry is in 42s.", "Create a new slot."}},
+		"held": {Instance{Status: pipeline.Status{State: pipeline.Held, Err: errLost, NextRetryAt: now.Add(42 * time.Minute)}},
+			texts{`Publishing stopped: slot "orders" is gone (position_lost).`, "Cause: 42704. " + atRisk + " The next automatic retry is in 42m0s.", "Create a new slot."}},
 		"paused": {Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{By: "ann@box", Why: "a\nmigration", At: ago(time.Hour)}}},
 			texts{"Publishing is paused.", wait + "Paused by ann@box at 2026-11-30T11:00:00Z (a migration). Nothing is read or published, even after a restart. Watch the disk.", ""}},
 		"paused while the database is down": {Instance{Status: pipeline.Status{State: pipeline.Waiting, CheckpointKnown: true, Err: errors.New("refused"), Paused: &checkpoint.Paused{By: "ann@box", At: ago(time.Hour)}}},
@@ -147,9 +149,23 @@ func TestMissingTopicIsNotHiddenByAnOlderEntry(t *testing.T) {
 	t.Parallel()
 	s := limits.status(Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, Since: now, ParkedEvents: 2, Parked: []checkpoint.Parked{
 		{Table: "outbox", Event: "7", Reason: "too_large", Since: ago(time.Hour)},
-		{Table: "outbox", Event: "9", Reason: "unknown_topic", Since: now},
+		{Table: "outbox", Event: "9", Topic: "orders", Reason: "unknown_topic", Since: now},
 	}}}, now)
-	expect.Equal(t, "headline", s.Headline, "2 events are parked: event 9 in outbox needs a topic that does not exist.")
+	expect.Equal(t, "headline", s.Headline, `2 events are parked: topic "orders" was not found.`)
+}
+
+func TestFirstLineNamesADeletedTopic(t *testing.T) {
+	t.Parallel()
+	parked := limits.status(Instance{ParkedFix: cmdline.DeletedTopic, Status: pipeline.Status{State: pipeline.Active, LastRead: now, Since: now, ParkedEvents: 2,
+		Parked: []checkpoint.Parked{{Topic: "orders", Whole: true, Reason: sink.ReasonUnknownTopic}}}}, now)
+	expect.Equal(t, "headline with dead letters", parked.Headline, `Topic "orders" was deleted, and 2 events are parked.`)
+
+	refusal := &sink.Refusal{Reason: sink.ReasonUnknownTopic, Detail: `topic "orders" was deleted`, Advice: cmdline.DeletedTopic}
+	stopped := held(fault.New(fault.CodeEventRefused, fault.ExitRefused, pipeline.Rejection{Err: refusal}, "an event was rejected", refusal.Advice),
+		&checkpoint.Refused{Table: "outbox", Tx: "0/1", ID: "7", Reason: refusal.Reason})
+	expect.Equal(t, "headline without", stopped.Headline, `Publishing stopped: topic "orders" was deleted (event_refused).`)
+	expect.Equal(t, "next command", stopped.Explanation.Next, "outboxd recover")
+	expect.Lacks(t, "status", stopped.Sentence, "outboxd skip")
 }
 
 func TestReusedIDIsNotBlamedOnTheEvent(t *testing.T) {

@@ -239,7 +239,7 @@ func TestPageShowsHeadlineAndCommandsOfEachState(t *testing.T) {
 	}{
 		{"oversized", "bad", "Publishing stopped: event 753 in public.outbox is 1.9 MiB; the limit is 1 MiB (event_refused).", admin.Instance{MaxEventBytes: 1 << 20, StoppedAtSize: 2000257, Status: pipeline.Status{State: "held", Err: rejected,
 			StoppedAt: &checkpoint.Refused{Table: "public.outbox", ID: "753", Tx: "0/1", Reason: "too_large"}}}, []string{"outboxd skip --id '753'"}},
-		{"held", "bad", "Publishing stopped: event " + markup[:39] + "… in outbox was rejected (event_refused).", admin.Instance{Status: pipeline.Status{State: "held", Err: rejected, NextRetryAt: time.Now().Add(time.Minute), StoppedAt: &checkpoint.Refused{Table: "outbox", ID: markup, Tx: "0/1"}}},
+		{"held", "bad", "Publishing stopped: event " + markup[:39] + "… in outbox was rejected (event_refused).", admin.Instance{Status: pipeline.Status{State: "held", Err: rejected, NextRetryAt: time.Now().Add(time.Hour), StoppedAt: &checkpoint.Refused{Table: "outbox", ID: markup, Tx: "0/1"}}},
 			[]string{"Held", "next automatic retry", "Raise max.message.bytes", "outboxd skip --id '" + strings.ReplaceAll(markup, "'", `'\''`) + "'", "outboxd resume", "retries now"}},
 		{"paused", "warn", "Publishing is paused.", admin.Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: "paused", Paused: &checkpoint.Paused{By: "ann@box", Why: markup, At: time.Now()}}},
 			[]string{"Paused", "Paused by ann@box", markup, "Watch the disk.", "outboxd resume"}},
