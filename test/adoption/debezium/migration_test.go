@@ -388,7 +388,7 @@ func TestCutoverKeepsUnpublishedAndAlteredRows(t *testing.T) {
 			// outboxd has published both rows, although the first was there at the import.
 			m.exec(t, "UPDATE outbox SET payload = ? WHERE type IN ('10', '15')", strings.Replace(migrationPayloads[0], `"coupon": null, `, "", 1))
 
-			expect.Contains(t, "verify", m.verify(t, 1), "Differences: 1 missing, 2 altered.")
+			expect.Contains(t, "verify", m.verify(t, 1), "Not verified: 1 event is missing from Kafka, and 2 records are altered.")
 			m.purgeAll(t, 1)
 			expect.Equal(t, "rows after the purge", fmt.Sprint(m.rows(t)), "[1 10 15]")
 		})
