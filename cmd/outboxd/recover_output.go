@@ -57,9 +57,10 @@ func (p *process) planText(r *recovery.Report, last fault.Advice) string {
 // outcomeText says what a recovery has done, and what is left to do.
 func (p *process) outcomeText(verdict string, r *recovery.Report) string {
 	published := fmt.Sprintf("published %s that Kafka lacked", plural(r.Published, "event"))
-	if missing := r.Rows.FromTable + r.Rows.FromLog; r.Published < missing {
-		published = fmt.Sprintf("published %d of the %s that Kafka lacked", r.Published, plural(missing, "event"))
-	} else if r.Published == 0 {
+	if r.Published == 0 {
+		published = "no event was published"
+	}
+	if r.Published+r.Rows.FromTable+r.Rows.FromLog == 0 {
 		published = "found no event to publish"
 	}
 	sentences := []string{verdict + ": " + published + ".", "The cause of the recovery: " + r.Problem + "."}
@@ -90,11 +91,11 @@ func recoveryEffects(r *recovery.Report, events int64, done bool) (sentences []s
 	for _, action := range r.Actions {
 		say(action)
 	}
-	if n := r.Rows.Delivered + r.Rows.Compacted; n > 0 {
-		others := plural(n, "event") + " that had been delivered."
-		say(recovery.Deed{Planned: "It will not repeat the " + others, Done: "It did not repeat the " + others})
+	counts := r.Rows
+	if done { // the step that releases the parked events has their number, which has grown since the comparison
+		counts.Parked = 0
 	}
-	if rows := unpublishedRows(r.Rows); rows != "" {
+	if rows := unpublishedRows(counts); rows != "" {
 		say(recovery.Deed{Planned: "It will not publish " + rows + ".", Done: "It did not publish " + rows + "."})
 	}
 
@@ -114,6 +115,9 @@ func recoveryEffects(r *recovery.Report, events int64, done bool) (sentences []s
 	risks := r.Risks
 	if r.Vanished > 0 {
 		risks = append(slices.Clip(risks), fmt.Sprintf("The events of %s are lost, because those were deleted during the recovery.", plural(r.Vanished, "row")))
+	}
+	if n := r.Rows.FromTable + r.Rows.FromLog - r.Vanished - events; n > 0 && r.Parked == 0 {
+		risks = append(slices.Clip(risks), fmt.Sprintf("It could not publish %s, and the warnings in its log say why.", plural(n, "further event")))
 	}
 	if len(risks) == 0 && r.Rows.MissingBeforeSince+r.Rows.TooOld+r.Rows.Doubtful() == 0 {
 		risks = []string{"There is no sign that any event is lost."}

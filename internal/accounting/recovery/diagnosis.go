@@ -141,7 +141,7 @@ func (d diagnoser) validate(ctx context.Context, at source.Position) (failure *f
 		found, flags := failure.Advice, d.Choices
 		flags.NewServer = true
 		return nil, fault.New(failure.Code, fault.ExitPosition, failure.Err, found.Found,
-			fault.Advice{Details: found.Details}, nothingChanged, cmdline.NewServerFix(d.commandWith(flags)))
+			fault.Advice{Details: found.Details}, nothingChanged, cmdline.NewServerFix(d.commandWith(flags)), fault.Advice{Risk: found.Risk})
 	}
 	return failure, nil
 }

@@ -43,6 +43,7 @@ type job struct {
 
 	previews  bool                // the current plan is made without the lease, and will not be carried out
 	onWaiting func(holder string) // may be nil
+	borrowed  bool                // an instance has lent the lease, so one is known to run
 }
 
 // reportStep reports the start of a step.

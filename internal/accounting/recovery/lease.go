@@ -84,7 +84,10 @@ func (c *commandRun) underBorrowedLease(ctx context.Context) error {
 			fault.Do("Check that this command has that instance's settings. If you mean to change them, stop every instance."))
 	} else {
 		c.Borrow()
-		c.onWaiting = func(holder string) { c.log.Info("asking the active instance to wait", zap.String("holder", holder)) }
+		c.onWaiting = func(holder string) {
+			c.borrowed = c.borrowed || !database.IsBorrower(holder)
+			c.log.Info("asking the active instance to wait", zap.String("holder", holder))
+		}
 		patience += c.cfg.DrainTimeout
 	}
 	err = c.underLease(ctx, patience, c.diagnoseAndFill)

@@ -222,9 +222,14 @@ func (j *job) logDeeds(g *gap) (deeds []Deed) {
 
 // remainingSteps says how to get from a finished recovery to a verified connector.
 func (e *executor) remainingSteps() fault.Advice {
-	steps := fault.Do("Running instances continue by themselves within a minute. If none is running, start them as usual.")
-	if e.result.Paused != nil {
-		steps = fault.Join(fault.Do("If no instance is running, start them as usual."), fault.Run("Publishing is still paused. To resume it, run:", "outboxd resume"))
+	var steps fault.Advice
+	switch {
+	case e.result.Paused != nil:
+		steps = fault.Run("Publishing is still paused. Once an instance is running, resume it:", "outboxd resume")
+	case e.borrowed:
+		steps = fault.Do("The instances continue by themselves.")
+	default:
+		steps = fault.Do("Running instances continue by themselves within a minute. If none is running, start them as usual.")
 	}
 
 	if len(e.deleted.all()) > 0 {

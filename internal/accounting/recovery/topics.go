@@ -91,7 +91,10 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 		default:
 			deleted.toAwait = append(deleted.toAwait, topic)
 			report.Changes = append(report.Changes, fmt.Sprintf("wait up to %s for an administrator to create the deleted topic %q", topicPatience, topic))
-			report.Actions = append(report.Actions, deed("wait", "waited", "for an administrator to create the deleted topic %q, because outboxd may not", topic))
+			report.Actions = append(report.Actions, Deed{
+				Planned: fmt.Sprintf("It will wait for an administrator to create the deleted topic %q, because outboxd may not.", topic),
+				Done:    fmt.Sprintf("Topic %q was created again.", topic),
+			})
 			report.TopicCommands = append(report.TopicCommands, c.Creator.Command(restored))
 		}
 	}

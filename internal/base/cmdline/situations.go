@@ -11,7 +11,7 @@ const (
 // NewServerFix is the advice for a checkpoint of another server. recoverLine is the command with --new-server.
 func NewServerFix(recoverLine string) fault.Advice {
 	return fault.Join(
-		fault.Risk("Nothing is lost while the outbox table keeps the new events, so do not delete its rows or the checkpoint."),
+		fault.Risk("No event is lost if this server has all rows of the earlier one. Do not delete outbox rows or the checkpoint."),
 		fault.Do("First make sure that OUTBOXD_SOURCE_URL names the right server."),
 		fault.Run("If this server replaces the earlier one, run this command, which publishes the events that Kafka lacks:", recoverLine),
 		fault.Do("A new connector needs its own OUTBOXD_NAME and OUTBOXD_CHECKPOINT instead."))

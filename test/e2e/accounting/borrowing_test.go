@@ -92,7 +92,7 @@ func TestRecoverRestoresADeletedTopicBesideAPair(t *testing.T) {
 		output := f.AnswerInTerminal("yes", "recover")
 		close(writing)
 		<-written
-		expect.Contains(t, "recover", output, "Recovered: published", "It created the deleted topic", "They may have seen 20 of them", "outboxd parked release --all")
+		expect.Contains(t, "recover", output, "Recovered: published", "It created the deleted topic", "They may have seen 20 of them", "The instances continue", "outboxd parked release --all")
 		expect.Equal(t, "questions", strings.Count(output, "[yes/no]"), 1)
 		active := pair.await("active")
 		if f.Env["OUTBOXD_DELIVERY"] != "exactly-once" { // which releases them by itself

@@ -56,7 +56,7 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 		return StartAtOffset(at), nil
 	case onServer == nil:
 		return Start{}, fault.New(fault.CodeForeign, fault.ExitPosition, nil, behindOrOther,
-			fault.Detail("It never logged the checkpoint's GTIDs %q.", at.GTIDs), fixIfReplaced)
+			fault.Detail("It never logged the checkpoint's GTIDs %q.", at.GTIDs), fixIfReplaced, mayBeUndone)
 	case !canFailOver:
 		return Start{}, mismatch
 	}
@@ -147,11 +147,13 @@ func (v Validator) checkGTIDsAtOffset(ctx context.Context, q *client.Session, at
 		}
 	}
 	return fault.New(fault.CodeForeign, fault.ExitPosition, nil, behindOrOther,
-		fault.Detail("It has GTIDs %q at %s:%d, but the checkpoint has %q.", text, at.File, at.Offset, at.GTIDs), fixIfReplaced)
+		fault.Detail("It has GTIDs %q at %s:%d, but the checkpoint has %q.", text, at.File, at.Offset, at.GTIDs), fixIfReplaced, mayBeUndone)
 }
 
 // behindOrOther is a headline. MariaDB's GTIDs lack the server's identity, so they cannot tell the two apart.
 const behindOrOther = cmdline.DatabaseIsBehind + ", or is another server"
+
+var mayBeUndone = fault.Risk("Events are at risk: the database may have lost some, and new ones may get the ids of published ones. Do not delete outbox rows or the checkpoint.")
 
 // equalMariaDBGTIDs reports whether two texts are well-formed and stand for the same set.
 func equalMariaDBGTIDs(a, b string) bool {
