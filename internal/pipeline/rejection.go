@@ -340,14 +340,19 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 	if !h.stoppedBeforeAt(event) {
 		h.cfg.Hooks.Rejected(event.Reason)
 	}
-	fix := refusal.FullAdvice()
-	if !IsForDeletedTopic(fix) { // the next event would stop there too
-		fix = fault.Join(fix, fault.Run("If you cannot fix the cause, skip the event, so that it is never published:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
-	}
+	fix := fault.Join(refusal.FullAdvice(), skipFix(event, refusal))
 	if event.ID == "" {
 		return fault.New(fault.CodeEventRefused, fault.ExitRefused, cause, fmt.Sprintf("row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table), fix)
 	}
 	return fault.New(fault.CodeEventRefused, fault.ExitRefused, Rejection{cause}, fmt.Sprintf("event %q in %s was rejected", cmdline.EventID(event.ID), event.Table), fix)
+}
+
+// skipFix is the last resort for a rejected event.
+func skipFix(event checkpoint.Refused, refusal *sink.Refusal) fault.Advice {
+	if IsForDeletedTopic(refusal.Advice) { // the next event would stop there too
+		return fault.Advice{}
+	}
+	return fault.Join(fault.Run("If you cannot fix the cause, skip the event, so that it is never published:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
 }
 
 // IsForDeletedTopic reports whether advice includes cmdline.DeletedTopic.
