@@ -39,10 +39,10 @@ func deliveredWorld(t *testing.T) *accountingtest.World {
 func TestUndeliveredEventsNeedAbandon(t *testing.T) {
 	t.Parallel()
 	for reason, then := range map[string]func(*accountingtest.World){
-		"1 event is pending":              func(w *accountingtest.World) { w.Insert(3); w.Delete(3) },
-		"the log is gone":                 (*accountingtest.World).LoseLog,
-		"never reached the log": func(w *accountingtest.World) { w.InsertUnlogged(3) },
-		"may not have read every row":                 func(w *accountingtest.World) { w.Apply(evidence.Gap{}); w.Deliver() },
+		"1 event is pending":          func(w *accountingtest.World) { w.Insert(3); w.Delete(3) },
+		"the log is gone":             (*accountingtest.World).LoseLog,
+		"never reached the log":       func(w *accountingtest.World) { w.InsertUnlogged(3) },
+		"may not have read every row": func(w *accountingtest.World) { w.Apply(evidence.Gap{}); w.Deliver() },
 	} {
 		t.Run(reason, func(t *testing.T) {
 			t.Parallel()

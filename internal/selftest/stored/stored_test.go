@@ -40,7 +40,7 @@ const (
 	withDefaults       = "0.9.0" // the ledger's topic_by and key_by
 )
 
-// lastUnsigned is the last release whose instances did not sign their saves.
+// lastUnsigned is the last release whose instances did not sign their saves. It stored no erasures either.
 const lastUnsigned = "0.9.0"
 
 // scenarios has the first release with each scenario of the recorder, and the fewest fixtures that it has.
@@ -69,6 +69,9 @@ func TestEachReleaseHasItsScenarios(t *testing.T) {
 			if (storedtest.Fixture{Version: r.Version}).Since(s.since) {
 				expect.AtLeast(t, "fixtures of "+r.Version+"/"+name, counts[r.Version+"/"+name], s.fixtures)
 			}
+		}
+		if !(storedtest.Fixture{Version: lastUnsigned}).Since(r.Version) {
+			expect.AtLeast(t, "fixtures of "+r.Version+"/erased", counts[r.Version+"/erased"], 2)
 		}
 	}
 }
@@ -367,8 +370,11 @@ func expectNotes(t *testing.T, f storedtest.Fixture, store checkpoint.Store, sta
 	if text != "" {
 		expect.Equal(t, "the loss note, saved again", losses.Encode(), text)
 	}
-	if f.Scenario == "lost" {
+	switch f.Scenario {
+	case "lost":
 		expect.Equal(t, "the loss note has a break", state.HasOpenBreak(losses), f.Since(withOffsets))
+	case "erased":
+		expect.Contains(t, "the loss note, saved again", losses.Encode(), `"erasures":`)
 	}
 	for _, name := range f.Facts.GivenUp {
 		expect.Equal(t, name+" was given up", losses.Knows(nil, name), true)

@@ -67,6 +67,7 @@ var scenarios = []struct {
 	{"deleted", (*recording).deleteCheckpoint, []setup{postgresFile, mysqlTopic}},
 	{"moved", (*recording).moveTwice, []setup{postgresTopic, mysqlFile}},
 	{"lost", (*recording).loseRecords, []setup{postgresFile, mysqlTopic}},
+	{"erased", (*recording).eraseRows, []setup{postgresFile, mysqlTopic}},
 	{"broken", (*recording).writeBelowEnd, []setup{postgresTopic, mysqlFile}},
 }
 
@@ -404,6 +405,12 @@ func (r *recording) loseRecords() {
 	r.recreateTopics()
 	r.purgeWithExit(r.binary, 1, map[string]int{"delivered": 3})
 	r.facts.Offers = []string{r.firstOffer(r.binary, 1)}
+	r.capture()
+}
+
+func (r *recording) eraseRows() {
+	r.deliverFirstRows()
+	r.offline(r.binary, 0, "purge", "--aggregate", "delivered", "--yes")
 	r.capture()
 }
 
