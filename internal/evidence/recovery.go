@@ -251,8 +251,21 @@ func (r *Recovery) Examine(row Row, record Record) Finding {
 		facts.Ledger.Listed = true
 	}
 
+	if facts.Tally == tally.MaybeReused && r.keptItsID(row, &facts) {
+		facts.Tally = tally.Read
+	}
+
 	facts.MayPredateStart = r.mayBeLeftOut(row, &facts)
 	return Finding{Verdict: r.Audit.decide(row, facts), evidence: facts}
+}
+
+// keptItsID reports whether a row with a parked or skipped id is the one that was withheld, although the table has gone back.
+// Say that row 7 was skipped, and that a restore has undone the rows from 90 on. Row 7 is no younger than the rows that
+// were read, or the tally would call it Reused, and row 8 still has its record. So the ids have not gone back that far.
+func (r *Recovery) keptItsID(row Row, facts *rowEvidence) bool {
+	t := r.ensureTable(row.Table)
+	isWithheld := facts.Parked == source.Member || (facts.Ledger.Kind == ledger.Skipped && facts.Ledger.Listed)
+	return isWithheld && !row.Created.IsZero() && t.anyDelivered && !t.followsDelivered(row)
 }
 
 // mayBeLeftOut reports whether a row without a record could have been left out when the connector began to publish the

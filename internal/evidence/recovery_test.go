@@ -153,6 +153,8 @@ func TestRecoveryExaminesARow(t *testing.T) {
 		{"it may have such an id", untimed, history{publish("1"), truncate, insert("1")}, plan{others: expired}, "1 unknown/no_position reused"},
 		{"nothing shows whether it was read", serial, history{publish("1"), upgrade}, plan{others: expired}, "1 unknown/no_position"},
 		{"a complete log lacks it", serial, history{publish("1"), upgrade}, plan{rules: rules{Complete: true}, others: expired}, "1 delivered"},
+		{"a restore has kept a skipped and a parked row", serial, history{publish("1-6"), skip("1"), park("2"), remove("5-6")}, plan{found: "3-4", others: absent}, "1 excluded/skipped, 2 parked/parked"},
+		{"no later row shows that it is the skipped one", serial, history{publish("1-6"), skip("4"), remove("5-6")}, plan{found: "1-3", others: absent}, "4 unknown/skipped reused"},
 		{"it has an old dead letter", serial, history{publish("1-2")}, plan{rules: rules{OldDeadLetters: idsOf("1")}, others: absent}, "1 excluded/skipped, 2 missing/vanished"},
 		{
 			"its letter was superseded", serial, history{publish("1"), insert("2-4"), park("1-4")},
