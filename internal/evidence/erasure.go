@@ -100,6 +100,11 @@ func (a *Audit) addErasures() {
 	}
 }
 
+// AnyErased reports whether the audit excuses the absence of any erased row.
+func (a *Audit) AnyErased() bool {
+	return slices.ContainsFunc(a.erasures, func(e *Erasure) bool { return a.census.Summary(e.Table).AnyErased })
+}
+
 // WasErased reports whether the row of a record with this id was erased.
 func (r *Recovery) WasErased(id []byte) bool {
 	hasEvent := func(e *Erasure) bool { return e.EventIDs.Contains(id) }

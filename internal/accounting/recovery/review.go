@@ -109,6 +109,7 @@ func (r *review) findRewound(ctx context.Context) (reusedids.Rewound, error) {
 	g := r.gap
 	checker, findings := r.idChecker(g)
 	findings.MayHaveLostRows = g.hasOtherHistory() || len(r.losses.obstacles) > 0 || g.countersLost
+	findings.AnyErased = g.audit.AnyErased()
 	findings.Renumbered = g.reused.From
 	return checker.FindRewound(ctx, findings)
 }

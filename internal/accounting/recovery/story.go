@@ -137,7 +137,9 @@ func (r *review) explain(f *refusal) (headline string, details fault.Advice) {
 }
 
 // mayLoseEvents reports whether the gap may hold events that no recovery can publish.
-func (r *review) mayLoseEvents() bool { return len(r.losses.obstacles) > 0 || r.gap.logReusesIDs() }
+func (r *review) mayLoseEvents() bool {
+	return len(r.losses.obstacles) > 0 || r.gap.logReusesIDs() || r.behind() != ""
+}
 
 // risk says which events those are.
 func (r *review) risk() fault.Advice {
@@ -227,13 +229,9 @@ func (e *executor) remainingSteps() fault.Advice {
 	case e.result.Paused != nil:
 		steps = fault.Run("Publishing is still paused. Once an instance is running, resume it:", "outboxd resume")
 	case e.borrowed:
-		steps = fault.Do("The instances continue by themselves.")
+		steps = fault.Do("The instances continue by themselves, but these steps are left.")
 	default:
 		steps = fault.Do("Running instances continue by themselves within a minute. If none is running, start them as usual.")
-	}
-
-	if len(e.deleted.all()) > 0 {
-		steps = fault.Join(fault.Do("Kafka deletes the consumers' offsets with a topic, so have them read the new one from its beginning."), steps)
 	}
 
 	parked := 0
@@ -247,6 +245,9 @@ func (e *executor) remainingSteps() fault.Advice {
 	default:
 		steps = fault.Join(steps, fault.Run(fmt.Sprintf("Newer events were parked while the topic was missing (%d). To publish them after the recovered ones, run:", parked),
 			"outboxd parked release --all"))
+	}
+	if len(e.deleted.all()) > 0 {
+		steps = fault.Join(steps, fault.Do("Then tell the topic's consumers to read it from its beginning, and to discard the ids that they have seen. Kafka has deleted their offsets with the topic."))
 	}
 	return fault.Join(steps, fault.Run("Then check that Kafka has every event:", "outboxd verify --wait --allow-repeats"))
 }

@@ -106,6 +106,7 @@ type Findings struct {
 	TablesOf map[string]map[string]bool // by topic, the tables whose rows go there
 
 	MayHaveLostRows bool // events are, or may be, missing from the database
+	AnyErased       bool // an erasure excuses some absent rows, which a restore may have undone too
 	OtherServer     bool // the server is not the checkpoint's, or has another history
 	RepeatsIDs      bool // a table has a delivered row and another one with the same id
 
@@ -131,8 +132,9 @@ func (c *Checker) readPublished(ctx context.Context, found Findings) ([]*numbere
 // A published id above the counter does not show by itself that the database has gone back. A purge also leaves a table
 // without its highest id, which matters if the user may not read the counter, and another producer also writes records
 // that have no row. So the saved ids count only with MayHaveLostRows, and the unsaved records only with OtherServer.
+// With AnyErased alone, they count against a counter that is certainly behind them.
 func (c *Checker) FindRewound(ctx context.Context, found Findings) (rewound Rewound, _ error) {
-	if !found.MayHaveLostRows && !found.OtherServer {
+	if !found.MayHaveLostRows && !found.AnyErased && !found.OtherServer {
 		return rewound, nil
 	}
 	tables, err := c.readPublished(ctx, found)
@@ -150,6 +152,8 @@ func (c *Checker) FindRewound(ctx context.Context, found Findings) (rewound Rewo
 		saved, undone := int64(0), t.highestWithoutRow()
 		if found.MayHaveLostRows { // even an id that has a row counts, because a restore may copy rows without their counter
 			saved, undone = t.saved, t.highestUndone()
+		} else if found.AnyErased && t.isCertainlyBehind(t.saved) {
+			saved = t.saved
 		}
 		if t.hasOtherProducer { // only the saved ids are certainly ours
 			rewound.add(t, saved)
@@ -199,7 +203,7 @@ func (r *Rewound) add(t *numberedTable, published int64) {
 		r.Published = map[string]int64{}
 	}
 	r.Published[t.name] = published
-	r.Certain = r.Certain || (t.IsBehind(published) && t.rowAhead == 0)
+	r.Certain = r.Certain || t.isCertainlyBehind(published)
 	r.Found = append(r.Found, fmt.Sprintf(
 		"%s has published ids up to %d, but may have gone back to %d: consumers that deduplicate would ignore new events with the ids in between",
 		t.name, published, t.Reached))

@@ -52,6 +52,9 @@ func (c *Checker) readCounters(ctx context.Context, tables map[string]*source.Ta
 // highestKnown returns the highest id that the table is known to have had, on this server or before the checkpoint.
 func (t *numberedTable) highestKnown() int64 { return max(t.saved, t.Reached) }
 
+// isCertainlyBehind reports whether the counter is seen to be behind an id, and no row suggests that ids come from another.
+func (t *numberedTable) isCertainlyBehind(id int64) bool { return t.IsBehind(id) && t.rowAhead == 0 }
+
 // highestUndone returns the highest id of an unsaved record whose row was not found in the log, or 0.
 func (t *numberedTable) highestUndone() int64 {
 	for _, record := range slices.Backward(t.unsaved) {

@@ -80,6 +80,25 @@ func TestErasureDoesNotStopARecovery(t *testing.T) {
 	}
 }
 
+// A restore undoes only erased rows, so that nothing but the counter shows it.
+//
+//test:tier nightly
+func TestErasureDoesNotHideARestore(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, "postgres", serialTable, false)
+	s.deliverCustomer()
+	s.eraseCustomer()
+	s.Exec("SELECT setval(pg_get_serial_sequence('outbox', 'id'), max(id)) FROM outbox")
+	s.LosePosition()
+	requireRecoveryStops(s.Fixture, "behind what was published")
+
+	refusal := s.RunProcess(2, "recover", "--yes")
+	expect.Contains(t, "the refusal", refusal.Log(), "cannot be recovered")
+	s.FollowRecovery("outboxd recover")
+	s.deliverCustomer()
+	s.Verify(0)
+}
+
 // The erased rows include the newest one, and purging has deleted all others.
 //
 //test:tier nightly
