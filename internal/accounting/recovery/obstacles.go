@@ -190,7 +190,9 @@ func (r *review) findDeletions(ctx context.Context, app evidence.Application) (l
 		}
 		found = deletionObstacles(g.audit, app, &g.Gap)
 	}
-	if !slices.ContainsFunc(found.obstacles, func(o Obstacle) bool { return !o.Passing }) || !r.commitIsWaiting(ctx) {
+	// Every commit after a waiting one waits too, so it explains nothing while the newest event has its row.
+	lacksNewest := found.rowsKnownGone || !g.Orphans.Newest.Before(g.diagnosis.state.LastCommit().Truncate(time.Millisecond))
+	if !lacksNewest || !slices.ContainsFunc(found.obstacles, func(o Obstacle) bool { return !o.Passing }) || !r.commitIsWaiting(ctx) {
 		return found, nil
 	}
 
