@@ -126,8 +126,7 @@ func replayPlanText(r *replay.Report) string {
 		row("replay", "%s to %s", plural(r.Topics[topic], "event"), topic)
 	}
 	if r.Unverified > 0 {
-		row("unknown", "%d of them (older than the ledger), so this may be their first delivery",
-			r.Unverified)
+		row("unknown", "%d of them may never have been published, so this may be their first delivery", r.Unverified)
 	}
 	for _, h := range r.Held {
 		row("held back", "%s %s, such as %q: %s", plural(h.Rows, "row"), statusOfReason(h.Reason), h.Examples, h.Detail)

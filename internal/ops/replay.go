@@ -64,6 +64,9 @@ func Replay(ctx context.Context, p *wiring.Parts, o replay.Options, log *zap.Log
 			store := p.NewStore(log)
 			defer store.Close() //nolint:errcheck // it was only read
 			note, _ := store.LoadPurgeNote(ctx)
+			if age := p.Maintenance.PurgeAfter; age != nil && note.Cutoff.IsZero() && !note.At.IsZero() {
+				note.Cutoff = time.Now().Add(-*age) // continuous purging notes no cutoff
+			}
 			return note
 		},
 		ServerZones: func(context.Context) ([]*time.Location, error) { return serverZones() },
