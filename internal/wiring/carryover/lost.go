@@ -109,7 +109,7 @@ func (s Search) findOtherCluster(ctx context.Context) error {
 		p.Postgres.Slot, p.Name)
 	return fault.New(fault.CodePositionLost, fault.ExitPosition, nil, headline, nothingChanged,
 		fault.Do("Check OUTBOXD_KAFKA_BROKERS."),
-		fault.Do("For a second connector, set another OUTBOXD_NAME; to move this one, see %s.", cmdline.Manual("migrate/moving.md")),
+		fault.Do("For a second connector, set another OUTBOXD_NAME; to move this one, see %s.", cmdline.Manual("operate/recovery.md#another-server")),
 		fault.Run("If the checkpoint is lost, continue from the slot:", "outboxd checkpoint set --to slot"))
 }
 

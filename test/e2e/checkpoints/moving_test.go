@@ -35,15 +35,14 @@ func TestMovingToAnotherKafkaCluster(t *testing.T) {
 			writers := f.StartLoad(200)
 			harness.NewTailAt(t, f.Level, f.Topics...).WaitEvents(t, 100)
 
-			local := strings.NewReplacer("new-kafka:9092", newCluster, "outbox.event.order,outbox.event.invoice", strings.Join(f.Topics, ","))
-			blocks := e2e.CodeBlocks(t, "migrate/moving.md", "Moving to another Kafka cluster", "sh")
+			blocks := e2e.CodeBlocks(t, "operate/year.md", "Another Kafka cluster", "sh")
 			f.PasteShell(blocks[0])
 			p.Stop(t)
 			old := harness.RecordsAt(t, f.Level, f.Topics...)
-			for _, block := range blocks[1:] {
-				p = f.PasteShell(local.Replace(block))
-			}
-			p.WaitActive(t)
+			f.PasteShell(blocks[1])
+			f.Env["OUTBOXD_KAFKA_BROKERS"], f.Env["OUTBOXD_START"] = newCluster, "resume"
+			f.PasteShell(strings.Replace(blocks[2], "outbox.event.order,outbox.event.invoice", strings.Join(f.Topics, ","), 1))
+			p = f.StartActive()
 
 			t.Run("in the new cluster", func(t *testing.T) { // scopes the variable, so that the old topics are cleaned up
 				harness.Setenv(t, "OUTBOXD_TEST_KAFKA", newCluster)

@@ -227,8 +227,7 @@ func TestMovingToAnotherPostgres(t *testing.T) {
 	leftOut := f.CommittedEvents()
 	p := f.StartActive("OUTBOXD_START=" + harness.DatedNow)
 	f.Commit(100)
-	blocks := e2e.CodeBlocks(t, "migrate/moving.md", "Upgrading or replacing Postgres", "sh")
-	f.PasteShell(blocks[0])
+	f.Verify(0, "--wait", "--allow-repeats")
 	p.Stop(t)
 
 	dump, sequences := f.QueryString("SELECT json_agg(o)::text FROM outbox o"), f.QueryString("SELECT json_agg(a)::text FROM aggregates a")
@@ -244,7 +243,8 @@ func TestMovingToAnotherPostgres(t *testing.T) {
 	e2e.RequireExit(t, f.Start(), 3, "foreign", "--new-server")
 	f.RequireRecoverRefuses(3, "foreign", "OUTBOXD_SOURCE_URL", "--new-server")
 
-	p = f.PasteShell(strings.Replace(blocks[1], "postgres://outboxd:secret@green:5432/shop", f.DB.URL("cdc"), 1))
+	f.Run(0, "recover", "--new-server", "--yes")
+	p = f.Start()
 	f.Commit(50)
 	f.Tail.WaitEvents(t, 200)
 	p.Stop(t)

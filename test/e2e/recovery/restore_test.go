@@ -133,7 +133,7 @@ func TestRestoreBesideRunningPair(t *testing.T) {
 			if first < 0 {
 				t.Fatalf("the held instance prints no recovery: %q", commands)
 			}
-			manual := strings.TrimSpace(e2e.CodeBlocks(t, "operate/recovery.md", "Restored database", "sh")[0])
+			manual := strings.TrimSpace(e2e.CodeBlocks(t, "operate/year.md", "A restore", "sh")[1])
 			expect.Equal(t, "the printed command", strings.TrimSuffix(commands[first], " --new-server"), manual)
 			expect.Contains(t, "the held instance's cause", fmt.Sprint(held.Fields["found"]), "a restore")
 			refused := f.RunProcess(2, append(strings.Fields(commands[first])[1:], "--yes")...)

@@ -31,6 +31,9 @@ type application struct {
 	lastID   int64           // of the history, whose ids have gaps
 	writer   *load.Load
 	consumer *harness.Tail
+
+	reconnects bool // the writers go on after an error, so their count is no longer exact
+	skipped    int  // rows that will never be marked
 }
 
 // newApplication is newHistory with a consumer.
@@ -72,6 +75,7 @@ func (a *application) startWriting() {
 	a.t.Helper()
 	cfg := a.load()
 	cfg.PerSecond, cfg.Writers, cfg.Seeds = eventsPerSecond, writers, harness.Seeds(a.t)
+	cfg.RetryOnError = a.reconnects
 	writer, err := load.Start(a.t.Context(), a.db.SQL(), cfg)
 	require.NoError(a.t, "start the writers", err)
 	a.t.Cleanup(func() { _, _ = writer.Stop() })
@@ -128,7 +132,7 @@ func (a *application) lastOldRow() int64 {
 func (a *application) awaitMarked() {
 	a.t.Helper()
 	unmarked := fmt.Sprintf("SELECT count(*) FROM outbox WHERE published_at IS NULL AND id <= %d", a.number("SELECT max(id) FROM outbox"))
-	harness.Eventually(a.t, "the rows are marked", func() bool { return a.number(unmarked) == 0 })
+	harness.Eventually(a.t, "the rows are marked", func() bool { return a.number(unmarked) == int64(a.skipped) })
 }
 
 // purged returns how many rows of the history are gone.

@@ -2,12 +2,13 @@ package production
 
 import (
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-func isPostgres(db harness.Database) bool { return db.Service() == "postgres" }
+func isPostgres(db harness.Database) bool { return strings.HasPrefix(db.Service(), "postgres") }
 
 func nameOf(db harness.Database) string { return filepath.Base(db.URL("cdc")) }
 

@@ -3,7 +3,6 @@ package production
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -11,31 +10,22 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// An operator meets four incidents while the application keeps writing, and runs only the commands that are printed. Only
+// An operator meets four rare incidents while the application keeps writing, and runs only the commands that are printed. Only
 // the move to a mirror stops the instances. Each ends with every row's event in its topic, and a quiet status and check.
 //
-//test:tier nightly=mysql
+//test:tier nightly
 func TestIncidentDrills(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"postgres", "mysql"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
-			s := newSite(t, service)
-			d := &drill{pair: &pair{site: s}, app: newHistory(s), prefix: "outbox.event."}
-			s.set("OUTBOXD_REJECT_AFTER=5s\n") // a missing topic is awaited for a minute by default
-			d.start()
-			s.passLastDay()
-			d.app.awaitMarked()
+			d := newDrill(t, service)
 
 			t.Log("A mirror that lacks its end")
 			d.failOverToMirror()
-			t.Log("A deleted topic")
-			d.deleteTopic()
-			d.loseLog()
 			t.Log("A deleted topic whose recovery is interrupted")
 			d.interruptRecovery()
 			t.Log("A wrong deploy that is rolled back")
@@ -46,17 +36,6 @@ func TestIncidentDrills(t *testing.T) {
 			d.loseLog()
 		})
 	}
-}
-
-// drill is a pair, its application and its operator.
-type drill struct {
-	*pair
-	app    *application
-	prefix string // of the topics that consumers read
-
-	mayReorder    bool // the operator has agreed to that
-	maxDuplicates int
-	commands      int // entered since the first status of the incident
 }
 
 // failOverToMirror starts from the warning of `check`. The mirror's topics are in the same cluster.
@@ -98,17 +77,11 @@ func (d *drill) rollBackWrongDeploy() {
 	d.expectOver()
 }
 
-// deleteTopic starts from the alert OutboxdParked.
-func (d *drill) deleteTopic() {
-	recovery := d.begin(d.deleteTopicAndPark(aggregateTypes[0]))
-	d.createTopicFor(recovery)
-	d.release()
-	d.expectOver()
-}
-
 // interruptRecovery ends the command twice while it waits for the topic. Neither lets a newer event get there first.
 func (d *drill) interruptRecovery() {
-	command := d.deleteTopicAndPark(aggregateTypes[1])
+	d.app.startWriting()
+	d.deleteTopic(aggregateTypes[1])
+	command := d.printed(d.status(), "outboxd recover")
 	interrupted := d.begin(command)
 	d.awaitedCommand(interrupted)
 	interrupted.Signal(os.Interrupt)
@@ -124,34 +97,6 @@ func (d *drill) interruptRecovery() {
 	d.enter(0, d.printed(d.status(), "outboxd recover"))
 	d.release()
 	d.expectOver()
-}
-
-// deleteTopicAndPark returns the recovery that is advised once the topic's events are being parked.
-func (d *drill) deleteTopicAndPark(aggregateType string) string {
-	d.app.startWriting()
-	harness.DeleteTopic(d.t, d.prefix+aggregateType)
-	harness.Eventually(d.t, "the alert fires", func() bool { return d.gauge("outboxd_parked_events") >= eventsPerSecond })
-	d.maxDuplicates += 2 * (d.app.writer.Committed() + eventsPerSecond) // two sessions end with events in flight
-	return d.findRecovery()
-}
-
-// awaitedCommand returns the command that a recovery waits for an administrator to run. outboxd's user may not create topics.
-func (d *drill) awaitedCommand(recovery *harness.Process) string {
-	d.t.Helper()
-	recovery.WaitLog(d.t, "kafka-topics.sh", 0)
-	return d.printed(recovery.Log(), "kafka-topics.sh")
-}
-
-func (d *drill) createTopicFor(recovery *harness.Process) {
-	d.t.Helper()
-	d.pasteAsAdministrator(d.awaitedCommand(recovery))
-	d.end(0, recovery)
-}
-
-func (d *drill) pasteAsAdministrator(command string) {
-	d.t.Helper()
-	d.commands++
-	d.paste(strings.ReplaceAll(command, "--bootstrap-server", "--command-config admin.properties --bootstrap-server"))
 }
 
 // release follows the status, which must advise nothing else.
@@ -199,40 +144,12 @@ func (d *drill) loseRecords() {
 	d.expectOver()
 }
 
-// loseLog expects the running pair to recover without an operator.
-func (d *drill) loseLog() {
-	const recovered = "recovered from a lost position"
-	recoveries := func() int { return strings.Count(d.active.Log()+d.standby.Log(), recovered) }
-	before := recoveries()
-	d.app.startWriting()
-	d.enter(0, "outboxd pause --env-file outboxd.env") // so that the log has events which are not published
-	d.app.awaitWritten(eventsPerSecond)
-	d.db.LosePosition(d.t)
-	d.enter(0, "outboxd resume --env-file outboxd.env")
-	harness.Eventually(d.t, "an instance has recovered", func() bool {
-		for _, i := range []*instance{d.active, d.standby} {
-			if status := i.Status(); status["state"] == "held" {
-				d.t.Fatalf("the recovery needs an operator: %v", status["sentence"])
-			}
-		}
-		return recoveries() > before
-	})
-	d.commands = 0
-	d.expectOver()
-}
-
 // findRecovery runs the status, and then the comparison that it advises. It returns the recovery that this prints.
 func (d *drill) findRecovery() string {
 	d.t.Helper()
 	status := d.status()
 	d.commands = 0
 	return d.printed(d.enter(1, d.printed(status, "outboxd verify")), "outboxd recover")
-}
-
-func (d *drill) start() {
-	d.t.Helper()
-	d.startBoth(harness.BinaryPath(d.t))
-	d.awaitRoles()
 }
 
 // deploy restarts the instances one at a time with another topic.
@@ -262,70 +179,6 @@ func (d *drill) copyTopic(from, to string) {
 	require.NoError(d.t, "copy the records", client.ProduceSync(d.t.Context(), copies...).FirstErr())
 }
 
-func (d *drill) gauge(name string) float64 {
-	value, _ := d.active.Metric(name)
-	return value
-}
-
-var (
-	printedCommand = regexp.MustCompile(`(?m)^ {2,}((?:outboxd |kafka-).*)$`)
-	asksToConfirm  = regexp.MustCompile(`^outboxd (recover|purge|parked release|pause|resume)\b`)
-)
-
-func commandsIn(output string) (commands []string) {
-	for _, match := range printedCommand.FindAllStringSubmatch(output, -1) {
-		commands = append(commands, match[1])
-	}
-	return commands
-}
-
-// printed returns the first command in an output, which must begin with want.
-func (d *drill) printed(output, want string) string {
-	d.t.Helper()
-	commands := commandsIn(output)
-	if len(commands) == 0 || !strings.HasPrefix(commands[0], want) {
-		d.t.Fatalf("the first command is not %s:\n%s", want, output)
-	}
-	return commands[0]
-}
-
-// enter runs a command on the active instance's host, answers yes if it asks, and returns all that it prints.
-func (d *drill) enter(exit int, line string) string {
-	d.t.Helper()
-	return d.end(exit, d.begin(line))
-}
-
-// begin is the first half of enter.
-func (d *drill) begin(line string) *harness.Process {
-	d.t.Helper()
-	if asksToConfirm.MatchString(line) {
-		line += " --yes"
-	}
-	if !strings.HasPrefix(line, "outboxd status") {
-		d.commands++
-	}
-	d.t.Logf("$ %s", strings.TrimSpace(line))
-	env := map[string]string{"OUTBOXD_LOG_FORMAT": "console", "OUTBOXD_HTTP_ADDR": strings.TrimPrefix(d.active.HTTP, "http://")}
-	return d.command(harness.BinaryPath(d.t), line, env)
-}
-
-func (d *drill) end(exit int, p *harness.Process) string {
-	d.t.Helper()
-	code := p.Wait(d.t)
-	output := p.Stdout() + p.Log()
-	d.t.Log(output)
-	if code != exit {
-		d.t.Fatalf("exit code %d, want %d", code, exit)
-	}
-	return output
-}
-
-// status runs what the page says to run when an alert fires.
-func (d *drill) status() string {
-	d.t.Helper()
-	return d.enter(0, d.page.Blocks(d.t, "First start", "sh")[1])
-}
-
 func (d *drill) stopAsTold(output string) {
 	d.t.Helper()
 	if !strings.Contains(strings.Join(strings.Fields(output), " "), "stop every instance") {
@@ -344,28 +197,3 @@ func (d *drill) agreeToReorder(command string) {
 	d.mayReorder = true
 }
 
-// expectOver compares the rows with the topics once the application has paused, and expects no further advice.
-func (d *drill) expectOver() {
-	d.t.Helper()
-	expect.AtMost(d.t, "commands after the status", d.commands, 4)
-	d.awaitRoles()
-	d.app.awaitWritten(eventsPerSecond)
-	d.app.stopWriting()
-	d.app.awaitMarked()
-	table := checker.Outbox
-	table.Topic = d.prefix
-	rows := d.db.CommittedEvents(d.t, table)
-	report := checker.Check(rows, harness.Records(d.t, d.prefix+aggregateTypes[0], d.prefix+aggregateTypes[1]))
-	d.t.Log(report.Summary())
-	expect.AtMost(d.t, "records without a row", report.Phantom.Count, int(d.app.purged()))
-	report.Phantom = checker.Finding{}
-	if d.mayReorder {
-		report.Inversions = checker.Finding{}
-	}
-	checker.Require(d.t, report, d.maxDuplicates)
-
-	harness.Eventually(d.t, "the status is quiet", func() bool { return d.active.Status()["headline"] == "Caught up with the database." })
-	expect.Equal(d.t, "commands in the status", len(commandsIn(d.status())), 0)
-	expect.Equal(d.t, "outboxd_known_losses", d.gauge("outboxd_known_losses"), 0)
-	d.run(d.page.Blocks(d.t, "Check", "sh")[0], nil)
-}

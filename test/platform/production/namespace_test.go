@@ -73,7 +73,7 @@ func download() error {
 		return errors.New("run the test under `test/support/services/ctl with --`, as `make test-extended` does")
 	}
 	for _, command := range [][]string{
-		{ctl, "fetch", broker, "kafka", "postgres", "mysql", "mariadb"},
+		{ctl, "fetch", broker, "kafka", "postgres", "postgres17", "mysql", "mariadb"},
 		{ctl, "tool", "php"},
 		{ctl, "tool", "python"},
 		{"go", "-C", "../../..", "list", "-deps", "./cmd/outboxd"},

@@ -5,6 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"mvdan.cc/sh/v3/shell"
+
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -26,7 +29,9 @@ func (s *site) command(binary, line string, env map[string]string) *harness.Proc
 	s.t.Helper()
 	all := map[string]string{"OUTBOXD_LOG_LEVEL": "info"}
 	maps.Copy(all, env)
-	return harness.Start(s.t, harness.Command{Binary: binary, Args: strings.Fields(line)[1:], Env: all, Dir: s.dir})
+	words, err := shell.Fields(strings.TrimSpace(line), nil)
+	require.NoError(s.t, line, err)
+	return harness.Start(s.t, harness.Command{Binary: binary, Args: words[1:], Env: all, Dir: s.dir})
 }
 
 // run runs a command of the build under test, which must succeed without a warning.
@@ -72,15 +77,21 @@ func (p *pair) startBoth(binary string) {
 	p.active, p.standby = p.start(binary, nil), p.start(binary, nil)
 }
 
+// awaitState waits until an instance is in a state that only the lease's holder has, and takes it for the active one.
+func (p *pair) awaitState(state string) {
+	p.t.Helper()
+	harness.Eventually(p.t, "an instance is "+state, func() bool {
+		if p.standby.Status()["state"] == state {
+			p.active, p.standby = p.standby, p.active
+		}
+		return p.active.Status()["state"] == state
+	})
+}
+
 // awaitRoles waits until one instance is active, and the other could take over.
 func (p *pair) awaitRoles() {
 	p.t.Helper()
-	harness.Eventually(p.t, "an instance is active", func() bool {
-		if p.standby.Status()["state"] == "active" {
-			p.active, p.standby = p.standby, p.active
-		}
-		return p.active.Status()["state"] == "active"
-	})
+	p.awaitState("active")
 	p.active.WaitActive(p.t)
 	p.standby.WaitReady(p.t)
 }

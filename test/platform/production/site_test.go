@@ -39,7 +39,7 @@ func newSite(t *testing.T, service string) *site {
 	t.Helper()
 	tables := harness.ReadPage(t, "events/outbox-table.md").Blocks(t, "The recommended table", "sql")
 	table := []string{tables[0], "ALTER TABLE outbox ADD published_at TIMESTAMPTZ"}
-	if service != "postgres" {
+	if !strings.HasPrefix(service, "postgres") {
 		table = []string{tables[1], "ALTER TABLE outbox ADD published_at TIMESTAMP(6) NULL"}
 	}
 	s := newSiteWith(t, service, table)
@@ -119,6 +119,7 @@ func (s *site) prepareMySQL(db *harness.MySQL) {
 	harness.Setenv(s.t, "OUTBOXD_TEST_MYSQL_OPTIONS", "--"+strings.Join(settings, " --"))
 	s.restartWithDefaults()
 	db.EnableTLS(s.t, s.newDatabaseAuthority(), serverHost, time.Hour)
+	s.exec("SET PERSIST ssl_ca = @@GLOBAL.ssl_ca, ssl_cert = @@GLOBAL.ssl_cert, ssl_key = @@GLOBAL.ssl_key") // for a restore
 	s.execLines(s.page.Blocks(s.t, section, "sql")[0])
 	s.set(s.page.Blocks(s.t, "The env file", "ini")[1])
 }

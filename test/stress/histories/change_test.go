@@ -178,7 +178,7 @@ func (c *connector) retypedSinceNewestRow() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(highest)), func(e *event) bool { return e.retyped })
 }
 
-// prepareMove follows the first two steps of docs/migrate/moving.md. The application keeps writing.
+// prepareMove follows the first two steps of "Another Kafka cluster" in docs/operate/year.md. The application keeps writing.
 func (c *connector) prepareMove(r *rand.Rand) {
 	c.repair(r)
 	c.releaseAll()

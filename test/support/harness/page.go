@@ -34,14 +34,25 @@ var doBlockOrLine = regexp.MustCompile(`(?s:DO \$\$.*?\$\$;)|.+`)
 // Statements splits SQL that has a statement on each line, apart from DO blocks.
 func Statements(sql string) []string { return doBlockOrLine.FindAllString(sql, -1) }
 
-// Blocks returns the code blocks of one language in a section. It stops the test if there is none.
-func (p Page) Blocks(t testing.TB, heading, language string) (blocks []string) {
-	t.Helper()
+// Block is a code block of a page.
+type Block struct{ Language, Text string }
+
+// Section returns the code blocks of a section.
+func (p Page) Section(heading string) (blocks []Block) {
 	_, section, _ := strings.Cut(string(p), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	for _, m := range codeBlock.FindAllStringSubmatch(section, -1) {
-		if m[1] == language {
-			blocks = append(blocks, m[2])
+		blocks = append(blocks, Block{Language: m[1], Text: m[2]})
+	}
+	return blocks
+}
+
+// Blocks returns the code blocks of one language in a section. It stops the test if there is none.
+func (p Page) Blocks(t testing.TB, heading, language string) (blocks []string) {
+	t.Helper()
+	for _, block := range p.Section(heading) {
+		if block.Language == language {
+			blocks = append(blocks, block.Text)
 		}
 	}
 	if len(blocks) == 0 {

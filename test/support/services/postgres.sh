@@ -85,6 +85,8 @@ postgres_upgrade() {
       as_service "$new/pg_upgrade" -b "$old" -B "$new" -d "$data.old" -D "$data" -U postgres --no-sync \
         -p "$(port "$1")" -P "$(port "$1")" -s /tmp -o '-c wal_level=logical' -O '-c wal_level=logical'
   } >"$RUN/$1/upgrade.log" 2>&1 </dev/null 9>&- || fail "upgrade $1: $(tail -n 20 "$RUN/$1/upgrade.log")"
+  # pg_upgrade leaves the settings and the certificates to the administrator.
+  find "$data.old" -maxdepth 1 \( -name postgresql.auto.conf -o -name 'test*' \) -exec cp -p {} "$data/" \;
   rm -rf "$data.old"
   do_start "$1"
 }

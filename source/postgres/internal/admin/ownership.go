@@ -110,7 +110,7 @@ func (o *OwnerCheck) rejectOtherDatabase(ctx context.Context, db *catalog.Conn, 
 		fault.Detail("Nothing was changed."),
 		fault.Do("For a second connector, set another OUTBOXD_NAME."),
 		fault.Do("Otherwise go back to database %q in OUTBOXD_SOURCE_URL.", pos.Database),
-		fault.Do("If the outbox was moved, see %s for `outboxd recover --new-server`.", cmdline.Manual("migrate/moving.md")))
+		fault.Do("If the outbox was moved, see %s for `outboxd recover --new-server`.", cmdline.Manual("operate/recovery.md#another-server")))
 }
 
 // replacedTables describes the inputs of pos that the settings would replace with others. An input is a table, a
