@@ -168,7 +168,7 @@ func (p *process) copyCheckpoint(ctx context.Context, origin, destination string
 		outcome = fmt.Sprintf("The checkpoint is already in %s.", store)
 	}
 	next := p.addEnvFile(stepAfterCopy(p.cfg.Checkpoint, to.Checkpoint, len(c.Parked) > 0))
-	return p.printResult(checkpointJSON(c, store), checkpointText(c, store)+outcome+"\n"+display.Format(next.Fix))
+	return p.printResult(checkpointJSON(c, store), outcome+"\n"+display.Format(next.Fix))
 }
 
 // stepAfterCopy says how to go on with a copy of the checkpoint. A copy from Kafka to a file is the export of a move to
@@ -181,7 +181,7 @@ func stepAfterCopy(configured, written config.Checkpoint, anyParked bool) fault.
 	case isExport && anyParked:
 		return fault.Do("Do not move to another Kafka cluster yet, because the parked events would stay behind. Delete the file, start the connector, and release or drop them first.")
 	case isExport:
-		return fault.Run("To move to another Kafka cluster, set OUTBOXD_KAFKA_BROKERS to it, create the topics there, and import the file:",
+		return fault.Run("To move to another Kafka cluster, keep every instance stopped. Set OUTBOXD_KAFKA_BROKERS to it, create the topics there with `outboxd setup --topics`, and import the file:",
 			"outboxd checkpoint copy --from "+cmdline.ShellWord(written.String()))
 	}
 	return fault.Do("Set %s for the next start. The earlier checkpoint is kept, and goes out of date.", cmdline.Setting("OUTBOXD_CHECKPOINT", written.String()))

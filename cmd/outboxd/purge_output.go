@@ -63,8 +63,8 @@ func (r *purgeReport) text() string {
 
 func (r *purgeReport) headline() string {
 	removed, kept := plural(r.deleted, "row"), r.kept.Total()
-	if r.Erases() {
-		removed = fmt.Sprintf("%d of the %s", r.deleted, plural(r.deleted+kept, "matching row"))
+	if matching := r.deleted + kept; r.Erases() && matching > 1 {
+		removed = fmt.Sprintf("%d of the %d matching rows", r.deleted, matching)
 	}
 	if r.dropped > 0 {
 		removed += " and " + plural(r.dropped, "partition")
@@ -81,9 +81,9 @@ func (r *purgeReport) headline() string {
 	case !r.complete:
 		return fmt.Sprintf("The purge did not finish. It deleted %s before the error.", plural(r.deleted, "row"))
 	case nothing && kept > 0 && r.Erases():
-		return fmt.Sprintf("Nothing to purge yet: %s must stay.", plural(kept, "matching row"))
+		return fmt.Sprintf("No row can be purged yet: %s must stay.", plural(kept, "matching row"))
 	case nothing && kept > 0:
-		return fmt.Sprintf("Nothing to purge: %s must stay.", plural(kept, "old row"))
+		return fmt.Sprintf("No row can be purged: %s must stay.", plural(kept, "old row"))
 	case nothing && r.Erases() && (r.others == 0 || r.OlderThan == 0):
 		return "Nothing to purge: no row matches. Kafka may still have the events of rows that were purged earlier."
 	case nothing:
@@ -102,7 +102,7 @@ func selectedRows(results []*purge.TableResult) (lines string) {
 			if topic == "" {
 				where = "without a valid topic"
 			}
-			lines += fmt.Sprintf("  %s: %s %s\n", t.Table, plural(t.Selected.Topics[topic], "row"), where)
+			lines += fmt.Sprintf("  %s: %s %s\n", t.Table, plural(t.Selected.Topics[topic], "matching row"), where)
 		}
 	}
 	return lines

@@ -70,12 +70,12 @@ func TestPurgeHeadline(t *testing.T) {
 	unfinished.complete = false
 	for want, r := range map[string]*purgeReport{
 		"Nothing to purge: no row is old enough.":                       reportOf(byAge, &purge.TableResult{}),
-		"Nothing to purge: 2 old rows must stay.":                       reportOf(byAge, &purge.TableResult{Kept: parked}),
+		"No row can be purged: 2 old rows must stay.":                   reportOf(byAge, &purge.TableResult{Kept: parked}),
 		"Purged 1 row from outbox.":                                     reportOf(byAge, &purge.TableResult{Table: "outbox", Deleted: 1}),
 		"Purged 5 rows from outbox, and kept 2 old rows.":               reportOf(byAge, &purge.TableResult{Table: "outbox", Deleted: 5, Kept: parked}),
 		"The purge did not finish. It deleted 5 rows before the error.": unfinished,
 		"Purged 42 of the 44 matching rows.":                            reportOf(erasure, &purge.TableResult{Deleted: 42, Kept: parked}),
-		"Nothing to purge yet: 2 matching rows must stay.":              reportOf(erasure, &purge.TableResult{Kept: parked}),
+		"No row can be purged yet: 2 matching rows must stay.":          reportOf(erasure, &purge.TableResult{Kept: parked}),
 	} {
 		expect.Equal(t, "headline", r.headline(), want)
 	}

@@ -63,8 +63,8 @@ func (p *process) outcomeText(verdict string, r *recovery.Report) string {
 	if r.Published+r.Rows.FromTable+r.Rows.FromLog == 0 {
 		published = "found no event to publish"
 	}
-	sentences := []string{verdict + ": " + published + ".", "The cause of the recovery: " + r.Problem + "."}
-	return display.Wrap(slices.Concat(sentences, recoveryEffects(r, r.Published, true))...) + p.stepsText(r.First, r.Afterwards)
+	sentences := append([]string{verdict + ": " + published + "."}, recoveryEffects(r, r.Published, true)...)
+	return display.Wrap(sentences...) + p.stepsText(r.First, r.Afterwards)
 }
 
 func creationPeriod(rows recovery.Counts) string {
@@ -109,7 +109,7 @@ func recoveryEffects(r *recovery.Report, events int64, done bool) (sentences []s
 		sentences = append(sentences, "Consumers may get some of the events out of order.")
 	}
 	if repeats := min(r.Repeats, events); repeats > 0 {
-		sentences = append(sentences, fmt.Sprintf("They may have seen %d of them before, and can discard those by their ids.", repeats))
+		sentences = append(sentences, fmt.Sprintf("They may have seen %d of them before, under the same ids.", repeats))
 	}
 
 	risks := r.Risks
@@ -120,7 +120,7 @@ func recoveryEffects(r *recovery.Report, events int64, done bool) (sentences []s
 		risks = append(slices.Clip(risks), fmt.Sprintf("It could not publish %s, and the warnings in its log say why.", plural(n, "further event")))
 	}
 	if len(risks) == 0 && r.Rows.MissingBeforeSince+r.Rows.TooOld+r.Rows.Doubtful() == 0 {
-		risks = []string{"There is no sign that any event is lost."}
+		risks = []string{"No event is lost, unless its row was deleted before outboxd could publish it."}
 	}
 	return slices.Concat(sentences, risks, recovery.Assumptions(r.Assumption, r.Columns))
 }

@@ -19,37 +19,37 @@ func TestRecoveryText(t *testing.T) {
 		"a dry run": {
 			change: func(r *recovery.Report) { r.DryRun, r.Published, r.Position = true, 0, "" },
 			want: `Recoverable: slot "s" is gone. The recovery will publish 3 events that Kafka lacks. It will create slot "s". ` +
-				`Consumers get the events in order. There is no sign that any event is lost. ` +
+				`Consumers get the events in order. No event is lost, unless its row was deleted before outboxd could publish it. ` +
 				`This was a dry run, which changed nothing. To recover, run: outboxd recover --env-file shop.env`,
 		},
 		"a success": {
-			want: `Recovered: published 3 events that Kafka lacked. The cause of the recovery: slot "s" is gone. It created slot "s". ` +
-				`Consumers get the events in order. There is no sign that any event is lost. Then run: outboxd verify --env-file shop.env`,
+			want: `Recovered: published 3 events that Kafka lacked. It created slot "s". ` +
+				`Consumers get the events in order. No event is lost, unless its row was deleted before outboxd could publish it. Then run: outboxd verify --env-file shop.env`,
 		},
 		"repeats, rows that stay, and a risk": {
 			change: func(r *recovery.Report) {
 				r.Actions, r.Repeats, r.Overtaken.Count, r.Risks = nil, 2, 1, []string{"Some may be lost."}
 				r.Rows.Skipped, r.Rows.Expired = 2, 1
 			},
-			want: `Recovered: published 3 events that Kafka lacked. The cause of the recovery: slot "s" is gone. ` +
+			want: `Recovered: published 3 events that Kafka lacked. ` +
 				`It did not publish 2 excluded rows (skipped or dropped), or 1 unknown row (may have expired). ` +
-				`Consumers get 1 event out of order, after a later one of the same key. They may have seen 2 of them before, and can discard those by their ids. ` +
+				`Consumers get 1 event out of order, after a later one of the same key. They may have seen 2 of them before, under the same ids. ` +
 				`Some may be lost. Then run: outboxd verify --env-file shop.env`,
 		},
 		"the step that releases parked events counts them": {
 			change: func(r *recovery.Report) { r.Actions, r.Published, r.Rows.Parked, r.Parked = nil, 2, 5, 1 },
-			want: `Recovered: published 2 events that Kafka lacked. The cause of the recovery: slot "s" is gone. ` +
-				`Consumers get the events in order. There is no sign that any event is lost. Then run: outboxd verify --env-file shop.env`,
+			want: `Recovered: published 2 events that Kafka lacked. ` +
+				`Consumers get the events in order. No event is lost, unless its row was deleted before outboxd could publish it. Then run: outboxd verify --env-file shop.env`,
 		},
 		"a rejected event is skipped": {
 			change: func(r *recovery.Report) { r.Actions, r.Published = nil, 2 },
-			want: `Recovered: published 2 events that Kafka lacked. The cause of the recovery: slot "s" is gone. Consumers get the events in order. ` +
+			want: `Recovered: published 2 events that Kafka lacked. Consumers get the events in order. ` +
 				`It could not publish 1 further event, and the warnings in its log say why. Then run: outboxd verify --env-file shop.env`,
 		},
 		"rows vanish": {
 			change: func(r *recovery.Report) { r.Actions, r.Published, r.Vanished = nil, 0, 3 },
 			err:    fault.New(fault.CodeVerifyDiffers, fault.ExitFailure, nil, "rows were deleted"),
-			want: `Incomplete: no event was published. The cause of the recovery: slot "s" is gone. ` +
+			want: `Incomplete: no event was published. ` +
 				`The events of 3 rows are lost, because those were deleted during the recovery. Then run: outboxd verify --env-file shop.env`,
 		},
 		"a refusal speaks for itself": {

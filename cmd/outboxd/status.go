@@ -59,11 +59,10 @@ func statusFigures(s *admin.Status, now time.Time) []string {
 	// of delivered events, which would look like a loss.
 	figures = append(figures, fmt.Sprintf("It has delivered %s since the process started.", plural(int64(s.Counts.Delivered), "event")))
 	headlineHasLag := s.State == "active" && s.Todo == "" && s.Blocked == ""
-	if lag := time.Duration(s.LagSeconds * float64(time.Second)).Round(time.Second); lag > 0 && !headlineHasLag {
-		figures = append(figures, fmt.Sprintf("It is %s behind the database.", lag))
-	}
 	if s.State == "held" {
-		figures = append(figures, "It retries by itself.")
+		figures = append(figures, "It publishes nothing until someone has fixed the cause.")
+	} else if lag := time.Duration(s.LagSeconds * float64(time.Second)).Round(time.Second); lag > 0 && !headlineHasLag {
+		figures = append(figures, fmt.Sprintf("It is %s behind the database.", lag))
 	}
 	if oldest := s.InFlight.Oldest; oldest != nil {
 		figures = append(figures, fmt.Sprintf("Of the events in flight, %s, since %s.", oldest, oldest.Since.UTC().Format(time.RFC3339)))

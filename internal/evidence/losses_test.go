@@ -197,7 +197,7 @@ func TestAdviceNamesWhatGivingUpCovers(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []statusCase{
 		{"a move", serial, history{publish("1"), moveTo("b")}, "Once consumers have read"},
-		{"a listed loss", serial, history{loseMany("1")}, "If no consumer needs"},
+		{"a listed loss", serial, history{loseMany("1")}, "Only if no consumer needs"},
 		{"a loss with ids", untimed, history{loseMany("10-2010/2")}, "has an id from 10 to 2010, even if"},
 		{"a loss with times", uuids, history{loseMany("10-2010/2")}, "has a creation time from 1999-01-01 00:00:10 to 1999-01-01 00:33:30, even if"},
 		{"a loss without bounds", keyless, history{loseMany("1-16001")}, "both --give-up and --older-than"},
@@ -261,8 +261,8 @@ func TestAdviceSaysWhetherEventsAreMissing(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []statusCase{
 		{"there is no offer", serial, nil, ""},
-		{"a move", serial, history{publish("1"), moveTo("b")}, "If consumers may lack earlier events"},
-		{"a loss", serial, history{loseMany("1")}, "This command lists the missing events"},
+		{"a move", serial, history{publish("1"), moveTo("b")}, "If the change was a mistake"},
+		{"a loss", serial, history{loseMany("1")}, "To see the missing events"},
 	} {
 		scenario(t, tc.name, tc.shape, tc.history, func(t *testing.T, c *connector) {
 			got := evidence.Advise(c.offers(), "").String()

@@ -190,10 +190,10 @@ func (o *Offer) hasAny(keys map[string]bool) bool {
 	return slices.ContainsFunc(o.keys, func(key string) bool { return keys[key] })
 }
 
-var verifyFix = fault.Run("This command lists the missing events, and prints the one that publishes them:", "outboxd verify")
+var verifyFix = fault.Run("To see the missing events, and how to publish them, run:", "outboxd verify")
 
 func givingUpMissing(events string) string {
-	return "If no consumer needs " + events + ", end the alarm and let purging delete their rows:"
+	return "Only if no consumer needs " + events + ", accept their loss instead. Purging may then delete their rows, which cannot be undone:"
 }
 
 // Alarm is what an instance's status says about some offers whose events are missing.
@@ -214,7 +214,7 @@ func Advise(offers []Offer, flags string) fault.Advice {
 	case len(MissingOffers(offers)) > 0:
 		publish = verifyFix
 	case len(offers) > 0:
-		publish = fault.Run("If consumers may lack earlier events, as after a wrong topic or on a mirror, this command prints the one that publishes them:", "outboxd verify")
+		publish = fault.Run("If the change was a mistake or a failover to a mirror, consumers may lack those events. To find out, run:", "outboxd verify")
 	}
 	return fault.Join(publish, AdviseGivingUp(offers, flags))
 }

@@ -156,7 +156,7 @@ func describeRecords(ctx context.Context, p *wiring.Parts, selected map[string][
 	}
 	for _, name := range slices.Sorted(maps.Keys(newest)) {
 		if topic, err := kafka.Inspect(ctx, p.SinkConfig(), name); err != nil || topic.Partitions > 0 {
-			sentences = append(sentences, fmt.Sprintf("Topic %q keeps its records of them %s.", name, keptUntil(topic, newest[name])))
+			sentences = append(sentences, fmt.Sprintf("Any records of them stay in topic %q %s.", name, keptUntil(topic, newest[name])))
 		}
 	}
 	return sentences
@@ -196,9 +196,9 @@ func describeLetters(ctx context.Context, p *wiring.Parts, selected map[string][
 	}
 	found := "may have copies of events whose rows were purged earlier"
 	if copies > 0 {
-		found = fmt.Sprintf("has a copy of %d of them", copies)
+		found = fmt.Sprintf("has a copy of %d of the matching events", copies)
 	} else if err != nil {
 		found = "could not be read, and may have copies"
 	}
-	return fmt.Sprintf("The dead-letter topic %q %s. To delete dead letters, see %s", p.DeadLetterTopic, found, cmdline.Manual("operate/rejected-events.md#deleting-dead-letters"))
+	return fmt.Sprintf("The dead-letter topic %q %s. To delete the letters of events that are no longer parked, see %s", p.DeadLetterTopic, found, cmdline.Manual("operate/rejected-events.md#deleting-dead-letters"))
 }

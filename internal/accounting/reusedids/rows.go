@@ -191,5 +191,5 @@ func (r *Reused) Fix() fault.Advice {
 	if !r.Any() {
 		return fault.Advice{}
 	}
-	return fault.SQL("First give the new rows new ids. Run this in one session, as the table's owner. The application's inserts wait meanwhile. It does not repair deleted rows, or ids inside payloads:", r.statements...)
+	return fault.SQL("First give the new rows new ids. Run this in one session, as the table's owner. The application's inserts wait while those rows are rewritten. Only their id column changes, so this repairs neither deleted rows nor ids that the application has copied into payloads:", r.statements...)
 }

@@ -202,7 +202,7 @@ func (s connectorState) explainParked(row askedRow) (reason, detail string) {
 	}
 	for _, e := range entries {
 		if e.Blocks(row.table, row.topic, row.key) {
-			return fmt.Sprintf("behind event %s, rejected: %s", quoteID(cmdline.EventID(e.Event)), e.Reason), waits
+			return fmt.Sprintf("behind event %s, which was rejected: %s", quoteID(cmdline.EventID(e.Event)), e.Reason), waits
 		}
 	}
 	return "", waits

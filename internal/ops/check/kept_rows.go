@@ -60,7 +60,7 @@ func checkKeptRows(ctx context.Context, m wiring.Maintenance, store checkpoint.S
 		offers = evidence.MissingOffers(offers)
 	}
 
-	const moved = "rows from before a move are purged only if they have a record here"
+	const moved = "the Kafka cluster, the topic or the key has changed, so purging keeps the rows of the events that were published before"
 	fix := evidence.Advise(offers, "")
 	switch {
 	case len(offers) == 0:

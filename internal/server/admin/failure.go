@@ -25,7 +25,7 @@ func summarizeFailure(in Instance, now time.Time) summary {
 		lead = "Publishing stopped"
 		next = ""
 		if wait := in.NextRetryAt.Sub(now).Round(time.Second); wait > time.Minute { // as after a refused recovery
-			next = fmt.Sprintf("The next automatic retry is in %s.", wait)
+			next = fmt.Sprintf("The next automatic retry is in %s, and succeeds only if the cause is fixed by then.", wait)
 		}
 	case pipeline.Stopped:
 		lead = "Publishing stopped"

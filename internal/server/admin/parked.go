@@ -11,7 +11,7 @@ import (
 )
 
 // ParkedAreSafe says what parking means for events and consumers.
-const ParkedAreSafe = "Parked events are safe in the dead-letter topic, but consumers get them only after a release."
+const ParkedAreSafe = "Parked events are safe in the dead-letter topic, but consumers get them only once you release them."
 
 // summarizeParked describes the parked events by the entry that must be fixed first.
 func summarizeParked(in Instance) summary {

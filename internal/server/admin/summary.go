@@ -36,8 +36,8 @@ type summary struct {
 
 const (
 	eventsWait  = "Events wait, and are safe for as long as the table or the log keeps them."
-	noneAtRisk  = "No events are at risk."
-	nothingToDo = "No events are at risk, and there is nothing to do."
+	noneAtRisk  = "No event is known to be at risk."
+	nothingToDo = "No event is known to be at risk, and there is nothing to do."
 )
 
 // withRisk makes the first detail say whether events are at risk.

@@ -125,7 +125,7 @@ func TestSummaryOfEachState(t *testing.T) {
 		"stopped": {Instance{Status: pipeline.Status{State: pipeline.Stopped, Err: errLost}},
 			texts{`Publishing stopped: slot "orders" is gone (position_lost).`, "Cause: 42704. " + atRisk + " There is no automatic retry.", "Create a new slot."}},
 		"held": {Instance{Status: pipeline.Status{State: pipeline.Held, Err: errLost, NextRetryAt: now.Add(42 * time.Minute)}},
-			texts{`Publishing stopped: slot "orders" is gone (position_lost).`, "Cause: 42704. " + atRisk + " The next automatic retry is in 42m0s.", "Create a new slot."}},
+			texts{`Publishing stopped: slot "orders" is gone (position_lost).`, "Cause: 42704. " + atRisk + " The next automatic retry is in 42m0s, and succeeds only if the cause is fixed by then.", "Create a new slot."}},
 		"paused": {Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{By: "ann@box", Why: "a\nmigration", At: ago(time.Hour)}}},
 			texts{"Publishing is paused.", wait + "Paused by ann@box at 2026-11-30T11:00:00Z (a migration). Nothing is read or published, even after a restart. Watch the disk.", ""}},
 		"paused while the database is down": {Instance{Status: pipeline.Status{State: pipeline.Waiting, CheckpointKnown: true, Err: errors.New("refused"), Paused: &checkpoint.Paused{By: "ann@box", At: ago(time.Hour)}}},

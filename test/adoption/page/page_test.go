@@ -168,7 +168,7 @@ func TestPageGraysOutWhileTheProcessIsGone(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = second.Shutdown(t.Context()) })
 	harness.Eventually(t, "the page is live again", func() bool { return state() == "Active" })
-	if got := b.eval(t, "[hero.dataset.severity, detail.textContent]"); got != "good,No events are at risk." {
+	if got := b.eval(t, "[hero.dataset.severity, detail.textContent]"); got != "good,No event is known to be at risk." {
 		t.Errorf("severity and details after the restart: %s", got)
 	}
 }

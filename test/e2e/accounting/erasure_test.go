@@ -62,13 +62,13 @@ func TestErasureBesideAPair(t *testing.T) {
 		harness.Eventually(t, "the event is parked", func() bool { return len(f.ParkedList()) == 1 })
 		traffic := f.StartLoad(50)
 
-		expect.Contains(t, "the question", f.AnswerInTerminal("no", "purge", "--aggregate", customer), `45 rows for topic "`+f.Topics[0])
+		expect.Contains(t, "the question", f.AnswerInTerminal("no", "purge", "--aggregate", customer), `45 matching rows for topic "`+f.Topics[0])
 		expect.Contains(t, "an erasure of old rows", f.Run(0, "purge", "--aggregate", customer, "--older-than", "1d", "--yes"), "no row is old enough")
 		expect.Contains(t, "a dry run", f.Run(1, "purge", "--aggregate", customer, "--dry-run"), "would purge 44 of the 45")
 		expect.Equal(t, "rows before the erasure", f.MarkingCount("lower(aggregate_id) = '"+customer+"'"), 89)
 
 		p := f.RunProcess(1, "purge", "--aggregate", customer, "--yes")
-		for _, text := range []string{"Purged 44 of the 45 matching rows.", "1 parked", "until about 20", "has a copy of 1 of them", "outboxd parked list"} {
+		for _, text := range []string{"Purged 44 of the 45 matching rows.", "1 parked", "until about 20", "has a copy of 1 of the matching events", "outboxd parked list"} {
 			expect.Contains(t, "the result", oneLine(p.Stdout()), text)
 		}
 		expect.Lacks(t, "the log", p.Log(), customer)

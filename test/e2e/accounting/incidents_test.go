@@ -359,13 +359,13 @@ func TestEventsOfADeletedTopicGoAheadOfTheParkedOnes(t *testing.T) {
 			f.CommitOld(newer, 2)
 			f.WaitMetric(p, "outboxd_parked_events", 2)
 
-			expect.Equal(t, "the first command of the status", f.StatusCommands()[0], "outboxd verify")
+			expect.Equal(t, "the first command of the status", f.StatusCommands()[0], "outboxd recover")
 			expect.Lacks(t, "status", f.StatusOnOneLine(), "Caught up")
-			expect.Equal(t, "the first command of check", f.Problem("kafka.topic").Commands[0], "outboxd verify")
+			expect.Equal(t, "the first command of check", f.Problem("kafka.topic").Commands[0], "outboxd recover")
 			expect.Contains(t, "check", f.Reported("table.recovery"), "20 rows from before the checkpoint are not in Kafka")
 			p.Stop(t)
 			p = f.StartActive() // it knows only the entry's reason
-			expect.Equal(t, "the first command after a restart", f.StatusCommands()[0], "outboxd verify")
+			expect.Equal(t, "the first command after a restart", f.StatusCommands()[0], "outboxd recover")
 			p.Stop(t)
 
 			fixes := f.CommandsOf(f.RunProcess(1, "verify"))

@@ -71,7 +71,7 @@ func TestRejectedEventIsParkedAndReleased(t *testing.T) {
 				f.WaitState(other, "standby")
 				f.Env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(other.HTTP, "http://")
 				for _, args := range [][]string{{"parked", "list"}, {"parked", "release", "--all", "--yes"}} {
-					e2e.RequireText(t, f.RunProcess(1, args...).Log(), "Send the command to the active instance", true)
+					e2e.RequireText(t, f.RunProcess(1, args...).Log(), "Run this on ", true)
 				}
 				p.Kill()
 				other.WaitActive(t)
