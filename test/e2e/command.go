@@ -66,6 +66,8 @@ func (f *Fixture) StatusOnOneLine() string {
 	return strings.Join(strings.Fields(f.Run(0, "status")), " ")
 }
 
+var commandOnItsLine = regexp.MustCompile(`(?m)^  (OUTBOXD_\w+=\S+ )*outboxd `)
+
 // WaitHeld waits until the process is held with the error code, and checks that the probes, metrics and status command
 // agree. It returns the summary from /status.
 func (f *Fixture) WaitHeld(p *harness.Process, code string) (summary string) {
@@ -84,7 +86,7 @@ func (f *Fixture) WaitHeld(p *harness.Process, code string) (summary string) {
 	if !strings.HasPrefix(out, "Publishing stopped: ") {
 		f.T.Errorf("status does not say what happened:\n%s", out)
 	}
-	if !strings.Contains(out, "\n  outboxd ") {
+	if !commandOnItsLine.MatchString(out) {
 		f.T.Errorf("status has no command on a line of its own:\n%s", out)
 	}
 	return summary
