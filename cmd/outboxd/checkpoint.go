@@ -181,8 +181,10 @@ func stepAfterCopy(configured, written config.Checkpoint, anyParked bool) fault.
 	case isExport && anyParked:
 		return fault.Do("Do not move to another Kafka cluster yet, because the parked events would stay behind. Delete the file, start the connector, and release or drop them first.")
 	case isExport:
-		return fault.Run("To move to another Kafka cluster, keep every instance stopped. Set OUTBOXD_KAFKA_BROKERS to it, create the topics there with `outboxd setup --topics`, and import the file:",
-			"outboxd checkpoint copy --from "+cmdline.ShellWord(written.String()))
+		return fault.Join(
+			fault.Run("To move to another Kafka cluster, keep every instance stopped. Put its brokers into OUTBOXD_KAFKA_BROKERS, create the topics there with `outboxd setup --topics`, and import the file:",
+				"outboxd checkpoint copy --from "+cmdline.ShellWord(written.String())),
+			fault.Do("The earlier events stay in this cluster, so each consumer must finish its topics here first."))
 	}
 	return fault.Do("Set %s for the next start. The earlier checkpoint is kept, and goes out of date.", cmdline.Setting("OUTBOXD_CHECKPOINT", written.String()))
 }

@@ -229,6 +229,9 @@ func (r *purgeReport) steps() (steps fault.Advice) {
 	if r.kept[purge.Reason(evidence.ReasonSkipped)] > 0 {
 		add(r.skippedStep())
 	}
+	if r.Erases() && r.kept[purge.Reason(evidence.ReasonParked)] > 0 {
+		add(fault.Do("A release would publish the data that you are erasing, so drop the parked events unless consumers need them."))
+	}
 	if r.Erases() && r.kept.Total() > 0 {
 		add(fault.Do("Then run this purge again, until no matching row stays."))
 	}

@@ -164,7 +164,7 @@ func notesText(r compare.Report, o verifyOptions) string {
 		count(r.Counts[compare.Compacted], "delivered event", "Compaction has removed %s from Kafka.")
 		count(r.Earlier-r.Elsewhere, "event", "That includes %s delivered with earlier settings.")
 		if hasOnlyLeftCluster(r) && !needsRecovery(r) {
-			count(r.Elsewhere, "event", "That includes %s in the earlier Kafka cluster, which this one lacks; only if consumers need them here too, send every event again with `outboxd replay --where true`.")
+			count(r.Elsewhere, "event", "That includes %s that only the earlier Kafka cluster has: consumers must read them there, or you must send every event again with `outboxd replay --where true`.")
 		} else {
 			count(r.Elsewhere, "event", "Today's topics have no record of %s delivered with earlier settings, before a move.")
 		}

@@ -235,7 +235,7 @@ func TestVerifyText(t *testing.T) {
 			report: compare.Report{Events: 5, Counts: counts{compare.Expired: 3}, Earlier: 3, Elsewhere: 3, Offers: []evidence.Offer{{OnlyCluster: true}}},
 			want: []string{
 				"Verified: 5 events delivered, and none is missing or pending.",
-				"That includes 3 events in the earlier Kafka cluster, which this one lacks; only if consumers need them here too, send every event again with `outboxd replay --where true`.",
+				"That includes 3 events that only the earlier Kafka cluster has: consumers must read them there, or you must send every event again with `outboxd replay --where true`.",
 			},
 		},
 		"an aggregate with a parked event": {

@@ -247,9 +247,9 @@ func (e *executor) remainingSteps() fault.Advice {
 			"outboxd parked release --all"))
 	}
 	if len(e.deleted.all()) > 0 {
-		steps = fault.Join(steps, fault.Do("Then tell the topic's consumers to read it from its beginning, and to discard the ids that they have seen. Kafka has deleted their offsets with the topic."))
+		steps = fault.Join(steps, fault.Do("Tell the topic's consumers to read it from its beginning, and to discard the ids that they have seen. Kafka has deleted their offsets with the topic."))
 	}
-	return fault.Join(steps, fault.Run("Then check that Kafka has every event:", "outboxd verify --wait --allow-repeats"))
+	return fault.Join(steps, fault.Run("Check that Kafka has every event:", "outboxd verify --wait --allow-repeats"))
 }
 
 // hasRestoredTopicOf reports whether an entry was parked for lack of a topic that exists again.

@@ -68,7 +68,7 @@ func TestErasureBesideAPair(t *testing.T) {
 		expect.Equal(t, "rows before the erasure", f.MarkingCount("lower(aggregate_id) = '"+customer+"'"), 89)
 
 		p := f.RunProcess(1, "purge", "--aggregate", customer, "--yes")
-		for _, text := range []string{"Purged 44 of the 45 matching rows.", "1 parked", "until about 20", "has a copy of 1 of the matching events", "outboxd parked list"} {
+		for _, text := range []string{"Purged 44 of the 45 matching rows.", "1 parked", "until about 20", "has a copy of 1 of the matching events", "outboxd parked list", "so drop the parked events"} {
 			expect.Contains(t, "the result", oneLine(p.Stdout()), text)
 		}
 		expect.Lacks(t, "the log", p.Log(), customer)
