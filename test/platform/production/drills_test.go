@@ -196,4 +196,3 @@ func (d *drill) agreeToReorder(command string) {
 	d.enter(0, agreed)
 	d.mayReorder = true
 }
-
