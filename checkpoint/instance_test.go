@@ -1,23 +1,22 @@
-package checkpoint_test
+package checkpoint
 
 import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 )
 
 func TestSignatureBelongsToOneSave(t *testing.T) {
-	c := checkpoint.Checkpoint{SavedAt: time.Now()}
-	c.Sign(checkpoint.Instance{Host: "web-2"})
+	c := Checkpoint{SavedAt: time.Now()}
+	c.Sign(Instance{Host: "web-2"})
 	expect.Equal(t, "host", c.SavedBy().Host, "web-2")
 	c.SavedAt = c.SavedAt.Add(time.Second)
 	expect.Equal(t, "host after a command has changed it", c.SavedBy().Host, "")
 }
 
 func TestOnlyPlainNamesAreShown(t *testing.T) {
-	type names = checkpoint.Instance
+	type names = Instance
 	for stored, want := range map[names]names{
 		{Host: "web-2.example", Address: "[::1]:8080"}: {Host: "web-2.example", Address: "[::1]:8080"},
 		{Host: "web-2", Address: ":8080"}:              {Host: "web-2", Address: ":8080"},
@@ -27,7 +26,7 @@ func TestOnlyPlainNamesAreShown(t *testing.T) {
 		{Host: "<b>web</b>", Address: ":8080"}:         {},
 		{Host: "web-2\n  outboxd teardown"}:            {},
 	} {
-		var c checkpoint.Checkpoint
+		var c Checkpoint
 		c.Sign(stored)
 		expect.Equal(t, stored.Host+" at "+stored.Address, c.SavedBy(), want)
 	}

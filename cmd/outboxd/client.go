@@ -15,7 +15,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/server/control"
 )
@@ -35,7 +34,7 @@ var errNoInstance = errors.New("connection failed")
 // standbyFault marks the refusal of a standby that knows the active instance.
 type standbyFault struct {
 	error
-	active *pipeline.ActiveInstance
+	response admin.ActionError
 }
 
 func (e standbyFault) Unwrap() error { return e.error }
@@ -113,7 +112,7 @@ func (r response) failure() error {
 		return fault.New(fault.CodeConfig, fault.ExitConfig, reason, denied,
 			fault.Do("Set the variable that the cause names, and restart the instance."))
 	case failure.Code != "" && failure.Active != nil:
-		return standbyFault{failure.Fault(), failure.Active}
+		return standbyFault{failure.Fault(), failure}
 	case failure.Code != "":
 		return failure.Fault()
 	case r.code == http.StatusNotFound: // from another version, or from a program whose errors look alike

@@ -115,6 +115,6 @@ func completeFix(err error, args []string) {
 		f.SetFix(conflict.Fix(line))
 	}
 	if standby, ok := errors.AsType[standbyFault](err); ok {
-		f.SetFix(fault.Run("Nothing was done. Run this "+standby.active.Place()+":", standby.active.Command(line)))
+		f.SetFix(fault.Run("Nothing was done. Run this "+standby.response.Active.Place()+":", standby.response.Active.Command(line)))
 	}
 }
