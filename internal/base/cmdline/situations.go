@@ -14,5 +14,5 @@ func NewServerFix(recoverLine string) fault.Advice {
 		fault.Risk("No event is lost if this server has all rows of the earlier one. Do not delete outbox rows or the checkpoint."),
 		fault.Do("First make sure that OUTBOXD_SOURCE_URL names the right server."),
 		fault.Run("If this server replaces the earlier one, run this command, which publishes the events that Kafka lacks:", recoverLine),
-		fault.Do("A new connector needs its own OUTBOXD_NAME and OUTBOXD_CHECKPOINT instead."))
+		fault.Do("If this is meant to be a separate connector, set another OUTBOXD_NAME and OUTBOXD_CHECKPOINT instead."))
 }
