@@ -115,7 +115,9 @@ func (s *supervisor) signPaused(ctx context.Context) {
 	if s.checkpoints.isSigned() {
 		return
 	}
-	c := s.checkpoints.last
+	// It has what the takeover has found, such as a break. After this commit, the next takeover would not find that again.
+	c := s.checkpoints.current()
+	c.SavedAt = s.checkpoints.last.SavedAt
 	c.Sign(s.checkpoints.self)
 	if err := s.saveBetweenSessions(ctx, c); err != nil { // standbys then describe this instance as the database sees it
 		s.cfg.Log.Debug("save this instance's name", zap.Error(err))
