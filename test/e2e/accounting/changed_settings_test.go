@@ -237,7 +237,7 @@ func testMovedConnector(t *testing.T, oldCluster, newCluster string) {
 			f.Verify(0, "--wait")
 			p.Stop(t)
 			f.RequireRecords(3)
-			f.Paste(giveUpIn(t, f.Run(0, "purge", "--older-than", "1d", "--dry-run"), 1)...)
+			f.Paste(giveUpIn(t, f.Run(0, "check"), 1)...)
 			f.RequirePurge(5, e2e.RowCounts{})
 		})
 	})

@@ -138,7 +138,7 @@ func TestErasureAcrossTenants(t *testing.T) {
 		f.Tail.WaitEvents(t, 90)
 		p.Stop(t)
 		out := f.Run(0, "purge", "--aggregate", "a", "--aggregate", "b", "--where", "id > 30", "--yes")
-		for _, text := range []string{"Purged 40 of the 40", f.Outbox("a") + ": 20 matching rows", f.Outbox("b") + ": 20 rows"} {
+		for _, text := range []string{"Purged 40 of the 40", f.Outbox("a") + ": 20 matching rows", f.Outbox("b") + ": 20 matching rows"} {
 			expect.Contains(t, "the result", out, text)
 		}
 		expect.Contains(t, "the result for one table", f.Run(0, "purge", "--where", "id < 30", "--table", f.Outbox("c"), "--yes"), "Purged 10 of the 10")
