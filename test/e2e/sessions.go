@@ -3,6 +3,8 @@ package e2e
 import (
 	"fmt"
 	"net/http"
+	"os"
+	"strings"
 
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -27,6 +29,19 @@ func (f *Fixture) StartPair() [2]*harness.Process {
 	active, standby := f.StartActive(), f.Start()
 	standby.WaitCode(f.T, "/readyz", http.StatusOK)
 	return [2]*harness.Process{active, standby}
+}
+
+// WaitStandbyNames waits until a standby says where the active instance is. It learns that from the checkpoint, a moment
+// after it has become a standby.
+func (f *Fixture) WaitStandbyNames(standby, active *harness.Process) {
+	f.T.Helper()
+	host, err := os.Hostname()
+	if err != nil {
+		f.T.Fatal(err)
+	}
+	want := fmt.Sprintf("This instance is a standby, and the active one is on %s at %s.", host, strings.TrimPrefix(active.HTTP, "http://"))
+	f.WaitState(standby, "standby")
+	harness.Eventually(f.T, "the standby says: "+want, func() bool { return standby.Status()["headline"] == want })
 }
 
 // FinishPair requires that all events are delivered, that both workers work, and that both instances become ready.

@@ -1,9 +1,7 @@
 package delivery
 
 import (
-	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -71,7 +69,7 @@ func TestStandbyTakesOver(t *testing.T) {
 		second := f.Start()
 		f.WaitState(second, "standby")
 		requireNoServerErrors(f)
-		requireStandbyNames(f, second, first)
+		f.WaitStandbyNames(second, first)
 		for _, step := range [][2]string{{"pause", "paused"}, {"resume", "active"}} {
 			f.PasteShell(f.CommandsOf(f.RunProcess(1, step[0], "--yes"))[0])
 			f.WaitState(first, step[1])
@@ -115,7 +113,7 @@ func TestStandbyNamesTheInstanceThatTookOver(t *testing.T) {
 				for range 2 {
 					f.EnableCommands()
 					p := f.Start()
-					requireStandbyNames(f, p, first)
+					f.WaitStandbyNames(p, first)
 					standbys = append(standbys, p)
 				}
 
@@ -125,22 +123,10 @@ func TestStandbyNamesTheInstanceThatTookOver(t *testing.T) {
 					holder = slices.IndexFunc(standbys, func(p *harness.Process) bool { return p.Status()["state"] == state })
 					return holder >= 0
 				})
-				requireStandbyNames(f, standbys[1-holder], standbys[holder])
+				f.WaitStandbyNames(standbys[1-holder], standbys[holder])
 			})
 		}
 	})
-}
-
-// requireStandbyNames waits until the status of a standby says where the active instance is.
-func requireStandbyNames(f *e2e.Fixture, standby, active *harness.Process) {
-	f.T.Helper()
-	host, err := os.Hostname()
-	if err != nil {
-		f.T.Fatal(err)
-	}
-	want := fmt.Sprintf("This instance is a standby, and the active one is on %s at %s.", host, strings.TrimPrefix(active.HTTP, "http://"))
-	f.WaitState(standby, "standby")
-	harness.Eventually(f.T, "the standby says: "+want, func() bool { return standby.Status()["headline"] == want })
 }
 
 func requireTakeover(f *e2e.Fixture, first, second *harness.Process, end syscall.Signal, maxDups int) {

@@ -68,7 +68,7 @@ func TestRejectedEventIsParkedAndReleased(t *testing.T) {
 				p.WaitActive(t)
 				f.SetSizeLimit("1000000")
 				other := f.Start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
-				f.WaitState(other, "standby")
+				f.WaitStandbyNames(other, p)
 				f.Env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(other.HTTP, "http://")
 				for _, args := range [][]string{{"parked", "list"}, {"parked", "release", "--all", "--yes"}} {
 					e2e.RequireText(t, f.RunProcess(1, args...).Log(), "Run this on ", true)
