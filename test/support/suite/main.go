@@ -68,7 +68,7 @@ func run(args []string, out io.Writer) error {
 
 	r := newReport(s, out)
 	if err := s.test(r); err != nil {
-		r.fail(s.name, err.Error(), s.rerun(s.packages, ""))
+		r.fail(s.name, err.Error(), "", s.rerun(s.packages, ""))
 	}
 	return r.save()
 }

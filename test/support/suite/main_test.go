@@ -132,12 +132,17 @@ func TestB(t *testing.T) { t.Skip() }`})
 func TestLastLineRerunsOnlyTheFailedTest(t *testing.T) {
 	enterModule(t, map[string]string{"a": `
 func TestA(t *testing.T) {
-	t.Run("it's (a|b)+", func(t *testing.T) { t.Error("the cause") })
+	t.Run("it's (a|b)+", func(t *testing.T) {
+		for step := 1; step <= 100; step++ {
+			t.Log("step", step, "went well")
+		}
+		t.Error("the cause\non two lines")
+	})
 	t.Run("other", func(t *testing.T) {})
 }`})
 	output, _ := runSuite(t, "./a")
 	_, summary, _ := strings.Cut(output, "1 passed, 1 failed, 0 skipped\n")
-	if !strings.Contains(summary, "the cause") {
+	if !strings.Contains(summary, "the cause\n    on two lines") {
 		t.Errorf("the summary lacks the test's message:\n%s", output)
 	}
 	_, command, _ := strings.Cut(summary, "rerun:")

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -18,6 +19,7 @@ type event struct {
 	Package     string
 	Test        string
 	Output      string
+	OutputType  string // "error" or "error-continue" for the message of a failed check
 	Elapsed     float64
 	ImportPath  string // instead of Package, in the compiler's output
 	FailedBuild string // the ImportPath that did not compile
@@ -34,11 +36,16 @@ type report struct {
 
 type packageState struct {
 	counts
-	output   map[string]*strings.Builder // of each unfinished test, and of the package itself under ""
+	output   map[string]*testOutput // of each unfinished test, and of the package itself under ""
 	started  []string
 	ended    int
 	failures []string
 	cpu      string // as harness.Main printed it, or empty
+}
+
+type testOutput struct {
+	all          strings.Builder
+	failedChecks strings.Builder
 }
 
 func newReport(s suite, out io.Writer) *report {
@@ -71,7 +78,7 @@ func (r *report) handle(e event) {
 	}
 	p := r.packages[e.Package]
 	if p == nil {
-		p = &packageState{output: map[string]*strings.Builder{}}
+		p = &packageState{output: map[string]*testOutput{}}
 		r.packages[e.Package] = p
 	}
 	switch e.Action {
@@ -85,7 +92,7 @@ func (r *report) handle(e event) {
 			p.cpu = ", CPU " + strings.TrimSpace(cpu)
 			return
 		}
-		p.write(e.Test, e.Output)
+		p.write(e)
 	case "pass", "fail", "skip":
 		if e.Test == "" {
 			r.endPackage(p, e)
@@ -95,29 +102,34 @@ func (r *report) handle(e event) {
 	}
 }
 
-func (p *packageState) write(test, text string) {
-	if strings.HasPrefix(text, "=== ") { // RUN, PAUSE and CONT
+func (p *packageState) write(e event) {
+	if strings.HasPrefix(e.Output, "=== ") { // RUN, PAUSE and CONT
 		return
 	}
-	if p.output[test] == nil {
-		p.output[test] = &strings.Builder{}
+	output := p.output[e.Test]
+	if output == nil {
+		output = &testOutput{}
+		p.output[e.Test] = output
 	}
-	p.output[test].WriteString(text)
+	output.all.WriteString(e.Output)
+	if e.OutputType == "error" || e.OutputType == "error-continue" {
+		output.failedChecks.WriteString(e.Output)
+	}
 }
 
 // take returns a test's output and forgets it.
-func (p *packageState) take(test string) string {
+func (p *packageState) take(test string) (all, failedChecks string) {
 	output := p.output[test]
 	if output == nil {
-		return ""
+		return "", ""
 	}
 	delete(p.output, test)
-	return output.String()
+	return output.all.String(), output.failedChecks.String()
 }
 
 func (r *report) endTest(p *packageState, e event) {
 	p.ended++
-	output := p.take(e.Test)
+	output, failedChecks := p.take(e.Test)
 	switch e.Action {
 	case "pass":
 		p.Passed++
@@ -131,7 +143,7 @@ func (r *report) endTest(p *packageState, e event) {
 			return
 		}
 		p.failures = append(p.failures, e.Test)
-		r.fail(shortName(e.Package)+" "+e.Test, output, r.suite.rerun([]string{e.Package}, e.Test))
+		r.fail(shortName(e.Package)+" "+e.Test, output, failedChecks, r.suite.rerun([]string{e.Package}, e.Test))
 	}
 }
 
@@ -148,9 +160,10 @@ func (r *report) endPackage(p *packageState, e event) {
 		// It did not compile, timed out, crashed or leaked a goroutine. Go attributes a crash to any running test.
 		output := r.compiler[e.FailedBuild]
 		for _, test := range slices.Backward(slices.Sorted(maps.Keys(p.output))) {
-			output += p.take(test)
+			all, _ := p.take(test)
+			output += all
 		}
-		r.fail(shortName(e.Package), output, r.suite.rerun([]string{e.Package}, ""))
+		r.fail(shortName(e.Package), output, "", r.suite.rerun([]string{e.Package}, ""))
 	}
 	r.Passed += p.Passed
 	r.Skipped += p.Skipped
@@ -168,10 +181,11 @@ func (r *report) ran(test string) bool {
 	return false
 }
 
-// fail records a failure and names it at once, so that nobody has to wait for the other tests.
-func (r *report) fail(name, output, rerun string) {
+// fail records a failure and names it at once, so that nobody has to wait for the other tests. The summary shows the
+// failed checks if there are any, because a long test logs much before them.
+func (r *report) fail(name, output, failedChecks, rerun string) {
 	log := filepath.Join(r.suite.results, fmt.Sprintf("%s-failure-%d.log", r.suite.name, len(r.Failures)+1))
-	r.Failures = append(r.Failures, failure{Name: name, Messages: firstMessages(output), Log: log, Rerun: rerun})
+	r.Failures = append(r.Failures, failure{Name: name, Messages: firstMessages(cmp.Or(failedChecks, output)), Log: log, Rerun: rerun})
 	fmt.Fprintf(r.out, "FAIL %-12s %s; see %s\n", r.suite.name, name, log)
 	err := os.WriteFile(log, []byte(output), 0o644)
 	if err != nil || os.Getenv("CI") != "" { // a CI system may keep only what is printed

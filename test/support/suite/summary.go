@@ -43,7 +43,7 @@ func (r *report) save() error {
 
 // firstMessages returns the start of a failed test's output, without the logs of its processes.
 func firstMessages(output string) (messages []string) {
-	const maxLines, maxLength = 8, 400
+	const maxLines, maxLength = 20, 400
 	for line := range strings.Lines(output) {
 		line = strings.TrimSpace(line)
 		if len(messages) == maxLines || strings.Contains(line, ": log of process ") {
