@@ -71,7 +71,7 @@ postgres_start() { # NAME
 # postgres_upgrade NAME: stops the server, and gives its data to the next major version with pg_upgrade.
 postgres_upgrade() {
   [ "$1" = postgres17 ] || fail "upgrade $1: only postgres17 can be upgraded"
-  local data old new; data=$(data "$1"); old=$(postgres_bin "$1")
+  local data old new sockets; data=$(data "$1"); old=$(postgres_bin "$1")
   do_stop "$1"
   touch "$RUN/$1/upgraded"
   version "$1" >"$RUN/$1/version"
@@ -80,14 +80,15 @@ postgres_upgrade() {
   mv "$data" "$data.old"
   make_folders "$1"
   cd "$data"
+  sockets=$(as_service mktemp -d -p /tmp) # servers in other network namespaces may have the same port, and $data is too long a path
   {
     as_service "$new/initdb" -D "$data" -U postgres -A trust -E UTF8 --locale=C --no-sync --no-data-checksums &&
       as_service "$new/pg_upgrade" -b "$old" -B "$new" -d "$data.old" -D "$data" -U postgres --no-sync \
-        -p "$(port "$1")" -P "$(port "$1")" -s /tmp -o '-c wal_level=logical' -O '-c wal_level=logical'
+        -p "$(port "$1")" -P "$(port "$1")" -s "$sockets" -o '-c wal_level=logical' -O '-c wal_level=logical'
   } >"$RUN/$1/upgrade.log" 2>&1 </dev/null 9>&- || fail "upgrade $1: $(tail -n 20 "$RUN/$1/upgrade.log")"
   # pg_upgrade leaves the settings and the certificates to the administrator.
   find "$data.old" -maxdepth 1 \( -name postgresql.auto.conf -o -name 'test*' \) -exec cp -p {} "$data/" \;
-  rm -rf "$data.old"
+  rm -rf "$data.old" "$sockets"
   do_start "$1"
 }
 
