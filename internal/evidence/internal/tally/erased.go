@@ -146,8 +146,10 @@ func (t *tableCensus) newestIsErased() bool {
 
 // carryErased counts the erased rows of a table in the new tally too. An erasure outlasts a recovery, and would otherwise
 // be deducted from spans that never had its rows, where it would hide as many other deletions.
+//
+// That holds after a restore too. The ids were published, so a new row that gets one of them does reuse it.
 func (b *Rebuilder) carryErased(t *tableCensus) {
-	if len(t.erased.absent) == 0 || t.idsMayBeReused() { // the new rows may be about to get those ids
+	if len(t.erased.absent) == 0 {
 		return
 	}
 	rebuilt := b.tally.writable(t.layout)

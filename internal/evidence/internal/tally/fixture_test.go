@@ -110,6 +110,15 @@ func (l listing) census(t Tally) listedCensus {
 	return c
 }
 
+// recovered returns the tally of a recovery that has found every row delivered.
+func (c listedCensus) recovered() Tally {
+	b := c.Rebuild()
+	for i, row := range c.rows {
+		b.Add("outbox", row.Values[0].Data, c.traits[i])
+	}
+	return b.Tally()
+}
+
 // describe sums up an answer for each row as in "1-3 read, 4 never-read". It omits the rows whose answer is "".
 func (c listedCensus) describe(answer func(id []byte, traits Traits) string) string {
 	var ids, answers, runs []string

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -173,11 +174,32 @@ func TestErasureExcusesNoOtherRowAfterARecovery(t *testing.T) {
 	for name, table := range map[string]*source.Table{"integer ids": numbered, "text ids": named} {
 		erased := rowsOf(table, "2-2000/2")
 		before := listing{rows: rowsOf(table, "1-2001/2"), erased: erased}.census(read(rowsOf(table, "1-2001")))
-		rebuilt := before.Rebuild()
-		for i, row := range before.rows {
-			rebuilt.Add("outbox", row.Values[0].Data, before.traits[i])
-		}
-		after := listing{rows: rowsOf(table, "1-999/2 1101-2001/2"), erased: erased}.census(rebuilt.Tally())
+		after := listing{rows: rowsOf(table, "1-999/2 1101-2001/2"), erased: erased}.census(before.recovered())
 		expect.Equal(t, name+": rows that are gone", after.Summary("outbox").Gone.All, 50)
+	}
+}
+
+// The rows up to 100 were read, and a restore has undone those from 91 on. The counter was then raised.
+func TestErasureOutlastsARestore(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct{ erased, restored, withGone string }{
+		"before the backup":           {"20-22 40", "1-19 23-39 41-90", "1-19 23-39 41-50 54-90"},
+		"after the backup, and again": {"20 95-97", "1-19 21-90", "1-19 21-50 54-90"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			census := func(rows string, tally Tally) listedCensus {
+				return listing{rows: ids(rows), erased: ids(tc.erased)}.census(tally)
+			}
+			oneSpan := func(tally Tally) Tally { return merged(tally, 0, len(tally.tables[0].spans)-1) }
+			const later = " 101-200"
+
+			restored := census(tc.restored, read(ids("1-100")))
+			require.Equal(t, "the table has gone back", restored.IDsMayBeReused("outbox"), true)
+			first := count(restored.recovered(), timed, ids(later))
+			expect.Equal(t, "rows that are gone", census(tc.withGone+later, oneSpan(first)).Summary("outbox").Gone.All, 3)
+
+			second := census(tc.restored+later, merged(first, 0, min(1, len(first.tables[0].spans)-1))).recovered()
+			expect.Equal(t, "findings after another recovery", census(tc.restored+later, oneSpan(second)).findings(), "1-200 read")
+		})
 	}
 }
