@@ -126,7 +126,7 @@ func (c *Census) ensureTable(l *layout) *tableCensus {
 	}
 	t.whole.read = total(t.spans)
 	t.newestFrom = firstOfNewest(t.spans)
-	t.erased.absent = map[uint64]int64{}
+	t.erased.absent = map[uint64]row{}
 	for _, e := range c.erasures[l.name] {
 		t.expectErased(e)
 	}

@@ -74,9 +74,9 @@ func (e *Erasure) decode() (rows []row) {
 // erasures is what a census knows about the erased rows of one table.
 type erasures struct {
 	last Erasure
-	// absent has, by the hashes of their ids, the keys of those that lie in a span and have not been added.
-	absent map[uint64]int64
-	// anyPresent means that one of them has been added, because its erasure did not finish or its id was used again.
+	// absent has, by identity, those that lie in a span and have not been added.
+	absent map[uint64]row
+	// anyPresent means that one of them has been added, because its erasure did not finish or its number was used again.
 	anyPresent bool
 }
 
@@ -94,6 +94,14 @@ func (c *Census) WasErased(id []byte) bool {
 	return c.erasedIDs[hashBytes(0, id)] || (isInteger && c.erasedIDs[integerRow(n, 0).hash])
 }
 
+// identity returns what a row shares only with one that takes its place in the tally: its number, or else the hash of its id.
+func (t *tableCensus) identity(r row) uint64 {
+	if t.integerIDs {
+		return uint64(r.key)
+	}
+	return r.hash
+}
+
 // expectErased makes the groups expect the absence of an erasure's rows.
 func (t *tableCensus) expectErased(e Erasure) {
 	if e.IntegerIDs != t.layout.integerIDs {
@@ -105,24 +113,24 @@ func (t *tableCensus) expectErased(e Erasure) {
 			r.key = 0
 		}
 		i, inside := t.search(r.key)
-		if _, repeated := t.erased.absent[r.hash]; repeated || !inside {
+		if _, repeated := t.erased.absent[t.identity(r)]; repeated || !inside {
 			continue
 		}
-		t.erased.absent[r.hash] = r.key
+		t.erased.absent[t.identity(r)] = r
 		t.groups[i].erased.include(r, 0)
 		t.whole.erased.include(r, 0)
 	}
 }
 
 // notePresent undoes expectErased for a row that the table has.
-func (t *tableCensus) notePresent(r row) {
-	key, isExpected := t.erased.absent[r.hash]
+func (t *tableCensus) notePresent(present row) {
+	r, isExpected := t.erased.absent[t.identity(present)]
 	if !isExpected {
 		return
 	}
-	delete(t.erased.absent, r.hash)
+	delete(t.erased.absent, t.identity(r))
 	t.erased.anyPresent = true
-	i, _ := t.search(key)
+	i, _ := t.search(r.key)
 	for _, erased := range []*span{&t.groups[i].erased, &t.whole.erased} {
 		erased.count--
 		erased.sum -= r.hash
@@ -131,8 +139,8 @@ func (t *tableCensus) notePresent(r row) {
 
 // between counts the absent rows with keys from low to high.
 func (e *erasures) between(low, high int64) (rows int64) {
-	for _, key := range e.absent {
-		if low <= key && key <= high {
+	for _, r := range e.absent {
+		if low <= r.key && r.key <= high {
 			rows++
 		}
 	}
@@ -147,14 +155,19 @@ func (t *tableCensus) newestIsErased() bool {
 // carryErased counts the erased rows of a table in the new tally too. An erasure outlasts a recovery, and would otherwise
 // be deducted from spans that never had its rows, where it would hide as many other deletions.
 //
-// That holds after a restore too. The ids were published, so a new row that gets one of them does reuse it.
+// That holds after a restore too, because the counter of the ids must then be raised above the published ones. A sequence
+// column's counter need not be, so the numbers that it is about to give out again are left out.
 func (b *Rebuilder) carryErased(t *tableCensus) {
 	if len(t.erased.absent) == 0 {
 		return
 	}
 	rebuilt := b.tally.writable(t.layout)
-	for _, hash := range slices.Sorted(maps.Keys(t.erased.absent)) {
-		r, sequence := row{key: t.erased.absent[hash], hash: hash}, int64(0)
+	numbersRepeat := t.keysAreSequence && t.idsMayBeReused()
+	for _, identity := range slices.Sorted(maps.Keys(t.erased.absent)) {
+		r, sequence := t.erased.absent[identity], int64(0)
+		if numbersRepeat && r.key > t.highestID {
+			continue
+		}
 		if !t.layout.hasKeys() {
 			r.key, sequence = 0, r.key
 		}

@@ -203,3 +203,26 @@ func TestErasureOutlastsARestore(t *testing.T) {
 		})
 	}
 }
+
+// Nothing raises the counter of a column that is not the id. So the new rows get the numbers from 91 on again, some
+// before the recovery and some after it.
+func TestErasedNumbersAreGivenOutAgainAfterARestore(t *testing.T) {
+	t.Parallel()
+	newRows := func(first, last int) batch {
+		rows := sequencedRows(first, last)
+		for _, row := range rows {
+			row.Values[0].Data = append(row.Values[0].Data, "-new"...)
+		}
+		return rows
+	}
+	census := func(tally Tally, rows ...batch) listedCensus {
+		return listing{columns: bySequence, rows: join(rows...), erased: join(sequencedRows(20, 20), sequencedRows(93, 97))}.census(tally)
+	}
+	restored := census(count(Tally{}, bySequence, sequencedRows(1, 100)), sequencedRows(1, 19), sequencedRows(21, 90), newRows(91, 94))
+	require.Equal(t, "the table has gone back", restored.IDsMayBeReused("outbox"), true)
+	tally := count(restored.recovered(), bySequence, committed(time.Hour, newRows(95, 200)))
+
+	later := census(tally, restored.rows, newRows(95, 201))
+	expect.Equal(t, "findings", later.findings(), "id-1-id-200-new read, id-201-new never-read")
+	expect.Equal(t, "rows that are gone", census(tally, restored.rows[3:], newRows(95, 200)).Summary("outbox").Gone.All, 3)
+}
