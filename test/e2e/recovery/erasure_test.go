@@ -44,7 +44,7 @@ func TestErasureDoesNotStopARecovery(t *testing.T) {
 	}{
 		{"postgres", serialTable, false, true},
 		{"mysql-nogtid", uuidNowTable, true, true},
-		{"postgres", uuidNowTable, true, false},
+		{"postgres-timestamps", uuidNowTable, true, false}, // only commit times can order its rows
 		{"mariadb", serialTable, true, false},
 		{"mariadb", uuid7Table, false, false},
 	} {
